@@ -129,7 +129,8 @@ impl InstanceLogs {
     /// Streams the last `tail` log lines of an instance, then follows new lines as `until` specifies. The
     /// stream is empty if the instance is not on this node.
     ///
-    /// Unless `tail` is 0, the response of a failed health check comes first, whatever its time.
+    /// If the response to a failed health check is stored, its lines come first, even if they are newer than
+    /// the log lines. They are omitted if `tail` is 0.
     #[must_use]
     pub fn lines(
         &self,

@@ -68,7 +68,8 @@ impl AssetCollector {
         }
     }
 
-    /// A failure is recorded in the result and is not fatal, because a release can serve traffic without an archive.
+    /// Collects the assets, with retries. A failure is only recorded in the result, because a release can
+    /// serve traffic without an archive.
     async fn collect_with_retries(&self) -> ArchiveResult {
         let mut attempt = 1;
         loop {

@@ -61,7 +61,8 @@ pub struct DockerBuilder {
     cluster: String,
     node: NodeId,
     keys: ClusterKeys,
-    /// The runtime for the container that limits a build's steps. If `None`, the steps have no limits.
+    /// The runtime in which to start the limiter container, which sets resource limits on build steps. If
+    /// `None`, the steps have no limits.
     limiter_runtime: Option<Arc<DockerRuntime>>,
     /// For each pruned build, the time of the last attempt to remove its layers.
     removal_attempts: Mutex<BTreeMap<DeploymentId, Instant>>,
@@ -103,7 +104,7 @@ impl DockerBuilder {
         })
     }
 
-    /// Limits the memory, processes and CPU of build steps. The limiter runs in `limiter_runtime`.
+    /// Enables memory, process and CPU limits for build steps. A container in `limiter_runtime` applies them.
     #[must_use]
     pub fn with_limits(self, limiter_runtime: Option<Arc<DockerRuntime>>) -> Self {
         Self { limiter_runtime, ..self }
@@ -211,8 +212,8 @@ impl DockerBuilder {
             options: &options,
             cache: CacheKeys::new(self.images.key(), task),
             no_cache: options.last_rebuild == Some(task.release),
-            // Always pull after a rebuild. Otherwise BuildKit would use the engine's local tag of the base
-            // image, which the rebuild did not update.
+            // Always pull once a rebuild has been requested. A rebuild does not update the engine's local tag
+            // of the base image, so without a pull, later builds would go back to the old base image.
             pull: options.pull || options.last_rebuild.is_some(),
             remote_context: self.images.uses_containerd().await,
         };

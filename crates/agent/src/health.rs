@@ -190,16 +190,17 @@ impl HealthMonitor {
         }
     }
 
-    /// Whether to ignore a timeout because the check was probably queued behind requests. `timed_out_check`
-    /// is the start time of the check, if it timed out.
+    /// Whether to ignore a health check's timeout because the check was probably queued behind requests.
+    /// `timed_out_check` is the start time of the check, if it timed out.
     ///
-    /// A timeout is ignored in two cases. The instance may be working through a backlog, which a replacement
-    /// would face too. Or requests are waiting for it, and it has been silent for less than `max_silence`.
+    /// A timeout is ignored if the edge reports the instance as busy, because a replacement would face the
+    /// same backlog. It is also ignored if requests are waiting for the instance, and its checks have been
+    /// timing out for less than `max_silence`.
     fn excuses_timeout(&self, timed_out_check: Option<Instant>, silent_since: &mut Option<Instant>) -> bool {
         let (report, id) = (self.edge_reports.borrow(), self.task.instance.id);
         let is_busy = report.busy_instances.contains(&id);
-        // Keep the timer running while no request is waiting. If each new request restarted it, intermittent
-        // traffic would hide a hang forever.
+        // Do not reset `silent_since` just because no request is waiting. If each new request restarted the
+        // timer, an instance with intermittent traffic would never be detected as hung.
         *silent_since =
             timed_out_check.filter(|_| !is_busy).map(|started_at| silent_since.unwrap_or(started_at));
         let is_within_limit = |since: Instant| since.elapsed() < Duration::from_millis(self.task.max_silence);

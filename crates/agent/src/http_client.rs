@@ -38,8 +38,8 @@ pub(crate) async fn send<F: Future>(
     }
 }
 
-/// Runs `exchange` while polling its connection, which makes no progress otherwise. If the connection fails, the
-/// exchange reports the error.
+/// Runs `exchange` while polling `connection`, because hyper transfers data only while the connection is
+/// polled. If the connection fails, `exchange` reports the error.
 pub(crate) async fn drive<T>(
     connection: impl Future<Output = hyper::Result<()>>,
     exchange: impl Future<Output = T>,

@@ -51,8 +51,8 @@ pub(crate) struct LocalInstance {
     pub(crate) health: HealthStatus,
     /// Whether the instance has stopped responding to requests. See [`crate::health::hang`].
     pub(crate) hung: bool,
-    /// Whether the instance is being removed and its data is being saved. It is then reported as gone, so
-    /// that its replacement does not wait for the copy.
+    /// Whether the instance's data is being copied out of its container before removal. During the copy the
+    /// instance is reported as gone, so that its replacement does not have to wait.
     pub(crate) is_keeping_data: bool,
     pub(crate) drain: DrainProgress,
     /// Whether the instance has exited but its exit status is not known yet.

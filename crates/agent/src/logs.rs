@@ -35,7 +35,7 @@ pub(crate) const TAIL_LINES: usize = 20;
 pub enum Source {
     Out,
     Err,
-    /// The response that failed a health check. Its lines are always complete.
+    /// The response to a failed health check. These lines are never split into partial lines.
     Check,
 }
 

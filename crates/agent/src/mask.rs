@@ -1,7 +1,8 @@
-//! Replaces the values of secrets in a build's output and in the response to a health check.
+//! Masks secret values in build output and in health check responses.
 //!
-//! Each line of a secret is masked by itself, and so is any long part of a line. That also covers a value that a program
-//! indents, quotes or truncates. An encoded value, such as base64, is not recognized.
+//! Each line of a secret is matched separately, and so is any long substring of a line. A secret is therefore
+//! masked even if a program indents, quotes or truncates it. Encoded secrets, such as base64, are not
+//! recognized.
 
 use std::ops::Range;
 
@@ -17,7 +18,7 @@ const REPLACEMENT: &[u8] = b"***";
 #[derive(Default)]
 pub(crate) struct SecretMask {
     text: Vec<u8>,
-    /// Parts of `text`, sorted by their content.
+    /// The byte strings to mask, as ranges of `text`, sorted by their content.
     patterns: Vec<Range<usize>>,
 }
 
@@ -25,7 +26,7 @@ pub(crate) struct SecretMask {
 #[derive(Default)]
 pub(crate) struct PendingOutput {
     bytes: Vec<u8>,
-    /// Length of the prefix that belongs to a secret and has already been masked.
+    /// Number of bytes at the start of `bytes` that belong to a secret that has already been masked.
     masked_len: usize,
 }
 

@@ -232,8 +232,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Fails if the instance is running or something cannot be removed.
     async fn remove(&self, instance: InstanceId) -> io::Result<()>;
 
-    /// Completes when [`Runtime::remove`] starts to save an exited instance's data, which can take minutes.
-    /// Never completes otherwise.
+    /// Completes when [`Runtime::remove`] starts to copy an exited instance's data, which can take minutes.
+    /// Stays pending if no copy starts.
     async fn wait_keeping_data(&self, _: InstanceId) {
         std::future::pending().await
     }

@@ -46,12 +46,12 @@ impl Candidates {
         self.files.contains_key(path)
     }
 
-    /// Whether the search has stopped at its limit.
+    /// Whether the search stopped early because it exceeded `MAX_WORK_BYTES`.
     pub(super) fn is_incomplete(&self) -> bool {
         self.work_bytes > MAX_WORK_BYTES
     }
 
-    /// Charges a candidate file to the work budget. Returns `false` once the budget is exceeded.
+    /// Counts a candidate file toward `MAX_WORK_BYTES`. Returns `false` once that limit is exceeded.
     fn may_consider(&mut self, url: &str, file: &Asset) -> bool {
         self.work_bytes += url.len() + file.listed_bytes();
         !self.is_incomplete()

@@ -34,13 +34,14 @@ impl DockerBuilder {
         options: &BuildOptions,
         log: &mut BuildLog,
     ) -> Option<BuildLimiter> {
-        // Skip the limiter only if there are no build arguments, because one can select a custom frontend.
+        // Skip the limiter if the build only copies files. Do not skip it if there are build arguments,
+        // because an argument can select a custom frontend, which can run anything.
         if options.args.is_empty() && only_copies_files(dockerfile) {
             return None;
         }
         let runtime = Arc::clone(self.limiter_runtime.as_ref()?);
-        // Use a separate task. Cancelling the build at this point could otherwise leave a container that never
-        // starts.
+        // Start the limiter in a separate task, so that cancelling the build cannot leave behind a container
+        // that was created but never started.
         let task = tokio::spawn(async move { BuildLimiter::start(&runtime).await });
         task.await
             .map_err(io::Error::other)
@@ -57,8 +58,8 @@ impl DockerBuilder {
         };
         // Reserve at most half of the free space, so that a small build still works on a nearly full disk.
         let reserve = (disk.size / 20).clamp(256 << 20, 512 << 20).min(disk.free / 2).max(FREE_SPACE_MARGIN);
-        // For a preview, also reserve the space that a production deployment needs, so that it cannot block a
-        // hotfix.
+        // For a preview build, also reserve the space that a production deployment needs, so that the preview
+        // cannot block a hotfix.
         let for_hotfix =
             Some(self.images.space_for_deployments()).filter(|bytes| task.is_preview && *bytes < disk.free);
         let reserve = reserve.max(for_hotfix.unwrap_or(0));
@@ -73,8 +74,8 @@ impl DockerBuilder {
         )
     }
 
-    /// Empties the build cache after a build was stopped for lack of space. Returns whether more space is
-    /// free now than `before` that build.
+    /// Empties the build cache after a build was stopped for lack of space. Returns whether the disk now has
+    /// more free space than it had at the start of that build (`before`).
     pub(super) async fn reclaim_space(&self, before: Option<DiskSpace>) -> bool {
         for _ in 0..RECLAIM_ATTEMPTS {
             sleep(Duration::from_secs(1)).await;
@@ -139,8 +140,9 @@ fn warn_about_limits(reason: &str, log: &mut BuildLog) {
     log.write_status(&format!("warning: this build is not fully limited, and can harm the applications on its node, because {reason}"));
 }
 
-/// Whether the Dockerfile certainly runs no program. Only `FROM scratch` without comments qualifies, because
-/// a base image can have `ONBUILD` steps, and a comment can select a custom frontend.
+/// Returns `true` only if building the Dockerfile cannot run a program. The file must start with
+/// `FROM scratch`, because a base image can have `ONBUILD` steps. It must have no comments, because a comment
+/// can select a custom frontend.
 fn only_copies_files(dockerfile: &str) -> bool {
     // Exclude long Dockerfiles, because the caller may have read only their start.
     dockerfile.len() < 4_096

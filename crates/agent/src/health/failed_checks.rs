@@ -19,10 +19,10 @@ use url::Url;
 use super::probe::UnexpectedResponse;
 use crate::logs::{self, LogLine, MAX_TAIL_LINE_BYTES, RetainedLogs, Source, Until};
 
-/// A reader that lags by more responses than this misses some.
+/// Capacity of the broadcast channel. A log reader that falls further behind misses responses.
 const MAX_UNREAD_RESPONSES: usize = 64;
 
-/// The failed health checks of this node's instances, at most one for each.
+/// Stores the response to the latest failed health check of each instance on this node.
 pub(crate) struct FailedChecks {
     stored: RetainedLogs,
     recorded: broadcast::Sender<(InstanceId, Arc<[LogLine]>)>,
@@ -49,7 +49,7 @@ impl FailedChecks {
         let mut copy = self.stored.start_copy(id, &format!("{} ({})", task.project, task.environment))?;
         lines.iter().for_each(|line| copy.write(line));
         self.stored.finish_copy(copy)?;
-        // Sending fails if nobody follows a log.
+        // Ignore the error, which only means that no client is following a log.
         let _ = self.recorded.send((id, lines));
         Ok(())
     }

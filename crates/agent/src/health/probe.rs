@@ -44,7 +44,7 @@ pub(crate) struct CheckResult {
     pub(crate) text: String,
 }
 
-/// A response whose status has failed a check. Its body may contain secrets.
+/// A response that failed a health check because of its status code. Its body may contain secrets.
 pub(super) struct UnexpectedResponse {
     /// The request's URL, without the query, which may contain a session ID.
     pub(super) url: String,
@@ -82,7 +82,7 @@ pub(crate) async fn check(
     check_keeping_response(address, connection, host, health, protocol).await.0
 }
 
-/// Like [`check`], and also returns the last response if its status has failed the check.
+/// Like [`check`], but also returns the last response if its status code was unexpected.
 pub(super) async fn check_keeping_response(
     address: SocketAddr,
     connection: Option<TcpStream>,
@@ -119,7 +119,8 @@ struct Target<'a> {
     path: &'a str,
 }
 
-/// Sends one request. Returns its result, the redirect if the response is one, and the response if it is unexpected.
+/// Sends one request of a health check. Returns the result, any redirect to follow, and the response itself
+/// if its status code was unexpected.
 async fn check_target(
     target: Target<'_>,
     connection: Option<TcpStream>,
@@ -278,8 +279,8 @@ async fn finish_response(
         };
         body.content_type = header_text(header::CONTENT_TYPE);
         body.encoding = header_text(header::CONTENT_ENCODING);
-        // Limit the wait for the body, so that a slow one neither times out the check nor leaves too little
-        // time to follow a redirect.
+        // Limit the wait for the body, so that a slow body cannot make the check time out or use up the time
+        // needed to follow a redirect.
         let timeout = FAILED_BODY_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 4);
         let read = read_body(incoming, |bytes| body.bytes.extend_from_slice(bytes));
         body.is_complete = matches!(tokio::time::timeout(timeout, read).await, Ok(Ok(true)));

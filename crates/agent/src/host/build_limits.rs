@@ -1,8 +1,10 @@
-//! The limiter: a process that runs as root beside a build, and limits the memory, processes and CPU of its steps.
+//! The limiter: a process that runs as root during a build, and limits the memory, process count and CPU of
+//! the build's steps.
 //!
-//! BuildKit in the engine ignores the limits of a build request. It gives each step a cgroup without limits, and the
-//! engine's own protection from the OOM killer. So the limiter polls for steps and writes to their cgroups. It does not know
-//! which build a step belongs to, and limits all steps of its engine.
+//! It is needed because the engine's BuildKit ignores the limits in a build request. Each step gets a cgroup
+//! without limits, and inherits the engine's protection from the OOM killer. The limiter polls for new steps
+//! and writes limits to their cgroups. It cannot tell which build a step belongs to, so it limits every step
+//! that its engine runs.
 
 mod memory;
 mod step;
@@ -24,7 +26,7 @@ use super::usage::machine_oom_kills;
 
 /// The hidden subcommand that runs the limiter.
 pub const SUBCOMMAND: &str = "limit-builds";
-/// Where the limiter sees the machine's `/sys/fs/cgroup`.
+/// Mount point of the host's `/sys/fs/cgroup` in the limiter's container.
 pub(crate) const CGROUP_MOUNT: &str = "/cgroup";
 pub(crate) const READY_LINE: &str = "ready";
 
@@ -33,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// reused PID.
 const FULL_SCAN_POLLS: u32 = 20;
 
-/// What happened while the limiter ran.
+/// The limits that build steps reached, and the limits that could not be set.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
@@ -41,7 +43,7 @@ pub(crate) struct Report {
     pub(crate) exceeded_memory: Option<u64>,
     /// The limit on processes and threads, if a step reached it.
     pub(crate) exceeded_pids: Option<usize>,
-    /// Why a limit could not be set, by the name of the limit.
+    /// Errors from setting limits, keyed by the name of the limit.
     pub(crate) errors: BTreeMap<String, String>,
 }
 
@@ -108,8 +110,8 @@ impl Limiter {
         for (step, &usage) in self.steps.values().zip(&usages) {
             let Some(limit) = memory::step_limit(self.budget, usage, &usages) else { continue };
             match step.memory.set_limit(limit) {
-                // cgroup v1 rejects a limit that the step cannot shrink to, so kill the step here. With v2,
-                // the kernel does that.
+                // Kill the step if it already uses more than its new limit. cgroup v2 does this itself, but
+                // cgroup v1 only rejects the limit.
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                     if step.memory.usage() > limit {
                         self.report.exceeded_memory.get_or_insert(self.budget);
@@ -124,15 +126,16 @@ impl Limiter {
     fn check_steps(&mut self) {
         let earlier_oom_kills = std::mem::replace(&mut self.oom_kills, machine_oom_kills());
         self.steps.retain(|_, step| {
-            // If the counter is unreadable, fall back to the machine's count of OOM kills. A step's cgroup is
-            // removed as soon as the step exits.
+            // Fall back to the machine's count of OOM kills if the step's own counter is unreadable. That
+            // happens when the step exits, because its cgroup is removed immediately.
             if step
                 .memory
                 .had_oom_kill()
                 .unwrap_or_else(|_| step.pids().is_empty() && machine_oom_kills() > earlier_oom_kills)
             {
                 self.report.exceeded_memory.get_or_insert(self.budget);
-                // Kill the whole step. Without one of its workers, it may hang or cache an incomplete result.
+                // Kill the whole step, because a step that has lost a worker process may hang or cache an
+                // incomplete result.
                 step.kill();
             }
             self.report.exceeded_pids = self.report.exceeded_pids.or_else(|| step.exceeded_pids());

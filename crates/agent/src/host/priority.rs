@@ -35,12 +35,12 @@ impl Priority {
         }
     }
 
-    /// Applies to a process and its future children.
+    /// Sets the OOM score adjustment of a process. Children that it spawns later inherit the value.
     pub(crate) fn apply(self, pid: u32) -> std::io::Result<()> {
         std::fs::write(format!("/proc/{pid}/oom_score_adj"), self.oom_score().to_string())
     }
 
-    /// Applies to a process that the server has just spawned, and to the children that it already has.
+    /// Sets the OOM score adjustment of a newly spawned process and of its existing descendants.
     pub(crate) fn apply_to_tree(self, pid: u32) {
         let mut pids = vec![pid];
         while let Some(pid) = pids.pop() {

@@ -6,11 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use ipnet::Ipv4Net;
 use rustix::net::sockopt;
 
-/// Addresses that are reserved for documentation, so that only a default route covers them.
+/// Addresses for looking up the route to the internet. They are reserved for documentation, so only a default
+/// route matches them.
 pub(crate) const INTERNET_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));
 pub(crate) const INTERNET_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1));
-/// Routes with a shorter prefix are ignored. They are default routes, or the pieces into which a VPN splits
-/// one.
+/// Routes with a shorter prefix are ignored, because they act as default routes. For example, a VPN may
+/// replace the default route with two /1 routes.
 const MIN_PREFIX_LEN: u8 = 8;
 /// The flag of a route that the kernel has learned from a router advertisement.
 const RTF_ADDRCONF: u32 = 0x4_0000;
@@ -38,8 +39,8 @@ pub(crate) fn destinations() -> Vec<Ipv4Net> {
     servers.map(Ipv4Net::from).chain(parse_destinations(&read("/proc/net/fib_trie"))).collect()
 }
 
-/// Returns an interface that would lose its routes if the machine began to forward IPv6, because the kernel then
-/// ignores router advertisements unless `accept_ra` is 2.
+/// Returns an interface that would lose its routes if IPv6 forwarding were enabled. With forwarding on, the
+/// kernel ignores router advertisements unless `accept_ra` is 2.
 pub(crate) fn interface_endangered_by_forwarding() -> Option<String> {
     fs::read_to_string("/proc/net/ipv6_route").unwrap_or_default().lines().find_map(|route| {
         let mut fields = route.split_whitespace();

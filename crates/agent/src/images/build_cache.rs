@@ -22,10 +22,10 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 const TRIM_STEP_BYTES: u64 = 64 << 20;
 /// The first pass removes entries that have been unused for this long. Each further pass halves the age.
 const MAX_AGE_SECONDS: u64 = 32 * RECENT_SECONDS;
-/// Entries used within this time are removed only to meet a lower free space target; see `free_target`.
-/// Otherwise a disk that is mostly filled with other data could never keep a cache.
+/// Entries used within this time count as recent, and are removed only at a lower free space threshold (see
+/// `free_target`). This lets a disk that is mostly filled with other data still keep a cache.
 const RECENT_SECONDS: u64 = 24 * 3_600;
-/// Extra space to free, because the free space in the cluster state can be this much below the real value.
+/// Extra space to free, because the cluster state can understate a node's free space by this much.
 const REPORT_TOLERANCE_BYTES: u64 = 320 << 20;
 
 impl ImageManager {
@@ -61,8 +61,8 @@ impl ImageManager {
             .await
             .is_some_and(|disk| disk.free < free_target(disk.size, age).max(min_free))
         {
-            // Keep the entries of a running build, because its later steps may need what earlier ones put
-            // into a cache mount.
+            // Keep the entries that a running build has used, because its later steps may need files that
+            // earlier steps wrote to a cache mount.
             let min_age = self.unsynced_writes.build_start().map_or(0, |start| start.elapsed().as_secs() + 1);
             age = age.max(min_age);
             let filters = HashMap::from([("until".to_owned(), vec![format!("{age}s")])]);
@@ -86,7 +86,8 @@ impl ImageManager {
         self.ledger.as_ref().map_or(0, |ledger| disk::needed_for_any_deployment(&ledger.state()))
     }
 
-    /// Returns `None` if the engine is unavailable, or this process cannot see its directories.
+    /// Measures the engine's fullest disk. Returns `None` if the engine is unavailable, or this process
+    /// cannot see the engine's directories.
     pub(crate) async fn engine_disk(&self) -> Option<DiskSpace> {
         let dirs = self.storage_dirs().await;
         tokio::task::spawn_blocking(move || DiskSpace::fullest(&dirs)).await.ok()?
@@ -100,7 +101,7 @@ impl ImageManager {
     }
 }
 
-/// Returns the free space target for entries of this age. They are removed while less space is free.
+/// Returns the free space threshold below which cache entries of this age are removed.
 fn free_target(disk_size: u64, age_seconds: u64) -> u64 {
     let max_bytes = if age_seconds < RECENT_SECONDS { 5 * GIB } else { 20 * GIB };
     (disk_size / 5).clamp(2 * GIB, max_bytes).min(disk_size / 2)

@@ -24,7 +24,8 @@ const DANGLING_PREFIX: &str = "moby-dangling@";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundImage {
-    /// The engine's ID for the image. For an unnamed image, the ID that its release has recorded.
+    /// The engine's ID for the image. If `named` is `false`, this is the ID stored in the image's release
+    /// instead.
     pub id: String,
     /// Whether a registry or an operator has named the image. Only releases can refer to an unnamed image.
     pub named: bool,

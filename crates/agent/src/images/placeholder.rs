@@ -32,7 +32,8 @@ impl ImageManager {
         result.await.map_err(|error| EngineError::Refused(error.to_string()))?
     }
 
-    /// Imports an image with `layers`. The engine must have all of them, except for an empty one.
+    /// Imports an image that consists of `layers`. The archive contains only the empty layer, so the engine
+    /// must already have every other layer.
     pub(super) async fn load_placeholder(
         &self,
         layers: &[String],

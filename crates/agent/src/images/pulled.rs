@@ -25,12 +25,13 @@ use crate::runtime::docker::EngineError;
 /// How long a pulled image is kept if no release refers to it yet. The user may still be about to confirm the
 /// deployment.
 const UNREFERENCED_IMAGE_TTL: Millis = 60 * 60 * 1_000;
-/// If a build uses a base image that this node pulled longer ago than this, the image is pulled again
-/// afterwards, for the next build.
+/// Age at which a base image is refreshed. When a build uses an older image, the node pulls it again after
+/// the build, so that the next build gets the new version.
 const BASE_IMAGE_REFRESH_AGE: Millis = 7 * DAY;
 /// A base image that has not been pulled for this long counts as unused.
 const BASE_IMAGE_TTL: Millis = 90 * DAY;
-/// Maximum number of base images to keep, so that branches that try many cannot fill the disk.
+/// Maximum number of base images to keep, so that branches with many different base images cannot fill the
+/// disk.
 const MAX_BASE_IMAGES: usize = 10;
 const DAY: Millis = 24 * 60 * 60 * 1_000;
 
@@ -73,8 +74,8 @@ impl PulledImages {
 }
 
 impl PullRecord {
-    /// Whether a reference from BuildKit denotes this name. BuildKit includes the default registry in
-    /// references, and the engine omits it.
+    /// Whether an image reference from BuildKit matches this record's name. BuildKit includes the default
+    /// registry in references, and the engine omits it.
     fn has_name(&self, reference: &str) -> bool {
         match reference.split_once('@') {
             Some((_, digest)) => self.name.ends_with(digest),
@@ -166,7 +167,8 @@ impl ImageManager {
     async fn keep_base_image(&self, reference: &str, was_refreshed: bool) -> Result<(), FindError> {
         if let Some(image) = self.inspect(reference).await? {
             let records = self.pulled_images.records.lock().await;
-            // Only refresh an image that this node pulled. Any other belongs to the operator.
+            // Refresh the image only if this node pulled it. An image that the operator provided must stay
+            // unchanged.
             let own =
                 records.iter().find(|pull| pull.has_name(reference) && Some(&pull.id) == image.id.as_ref());
             let is_old =
@@ -179,8 +181,8 @@ impl ImageManager {
         let mut records = self.pulled_images.records.lock().await;
         for pull in records.iter_mut().filter(|pull| pull.has_name(reference)) {
             pull.is_base = true;
-            // Count each use of an image that is pinned by digest as a pull. It is never pulled again, and
-            // would otherwise expire.
+            // If the image is pinned by digest, update `pulled_at` on every use. Such an image is never
+            // pulled again, so it would expire while still in use.
             pull.pulled_at = if reference.contains('@') { wall_clock() } else { pull.pulled_at };
         }
         records.sort_by_key(|pull| Reverse(pull.pulled_at));

@@ -17,15 +17,15 @@ use crate::runtime::docker::EngineError;
 
 /// Maximum number of attempts to finish a pull. After that, the image is presumably gone from the registry.
 const MAX_PULL_ATTEMPTS: u32 = 10;
-/// How long a registry may delay work that does not need it, such as a rollback.
+/// Maximum time that an operation which needs no registry, such as a rollback, waits for a repair's pull.
 const REGISTRY_PATIENCE: Duration = Duration::from_secs(30);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What a repair does with the pulls that an earlier repair could not finish.
+/// Selects whether a repair retries the pulls that an earlier repair could not finish.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailedPulls {
     Retry,
-    /// Does not retry them. For callers that need no registry, and so should not wait for one.
+    /// Skips the failed pulls. Used by callers that need no registry, so that they do not wait for one.
     Skip,
 }
 
@@ -40,9 +40,9 @@ impl ImageManager {
 
     /// Runs the repair periodically. Never returns.
     ///
-    /// The first run happens as soon as the engine responds, before an operator can reuse the name of an
-    /// interrupted pull. Later runs sync the layers of cancelled builds, so that a clean reboot needs no
-    /// repair.
+    /// The first run happens as soon as the engine responds, so that it cannot remove an image that an
+    /// operator later loads under the name of an interrupted pull. Later runs sync the layers of cancelled
+    /// builds, so that a clean reboot needs no repair.
     pub(super) async fn keep_repaired(&self) {
         loop {
             match self.repair(FailedPulls::Skip).await {
@@ -95,11 +95,12 @@ impl ImageManager {
         Ok(())
     }
 
-    /// Deletes those of `layers` that nothing uses. The API has no call for that, so this starts an import
-    /// that is bound to fail. The import acquires the existing layers, fails at a missing one, and releases
-    /// them, which deletes the unused ones.
+    /// Deletes each layer in `layers` that is unused. The engine's API has no call for that, so this starts
+    /// an import that is designed to fail. The import acquires the existing layers, fails at a missing layer,
+    /// and releases the acquired layers. The engine then deletes each released layer that has no other user.
     pub(super) async fn remove_unused_layers(&self, layers: &[String]) -> Result<(), EngineError> {
-        // Skip this with containerd. It has a garbage collector, and it would keep the incomplete image.
+        // Skip this with the containerd image store, which garbage-collects unused layers itself. It would
+        // also keep the incomplete image from the failed import.
         if self.uses_containerd().await {
             return Ok(());
         }
@@ -142,15 +143,17 @@ impl ImageManager {
         reference: String,
         patience: Duration,
     ) -> Result<Option<Pull>, EngineError> {
-        // Keep an image that has this name. Builds do not tag what they pull, so it predates the build.
+        // Keep the image if the engine has one under this reference. Builds do not tag the images that they
+        // pull, so this image existed before the interrupted build.
         if self.inspect(&reference).await?.is_some() {
             return Ok(None);
         }
         self.undo_pull(id, Pull { reference, previous_id: None, failed_attempts: 0 }, patience).await
     }
 
-    /// Undoes an interrupted pull by finishing it and then removing the image. It must be finished first,
-    /// because only the registry knows which layers belong to it. Returns the pull if it must be retried.
+    /// Undoes an interrupted pull by completing the pull and then removing the image. Completing it is
+    /// necessary, because only the registry knows which layers belong to the image. Returns the pull if it
+    /// must be retried.
     async fn undo_pull(
         &self,
         id: RecordId,
@@ -175,7 +178,8 @@ impl ImageManager {
         Ok(None)
     }
 
-    /// Whether the name refers to the same image as before the pull, or still to none.
+    /// Whether `pull.reference` resolves to the same image as before the pull. Also `true` if there was no
+    /// such image then and there is none now.
     async fn is_unchanged(&self, pull: &Pull) -> Result<bool, EngineError> {
         match self.inspect(&pull.reference).await {
             // An unreadable image counts as changed: it is the damaged result of the pull.
@@ -192,15 +196,16 @@ impl ImageManager {
             let Some(previous_id) = &pull.previous_id else { return Ok(()) };
             return self.add_name(previous_id, repository, tag).await;
         }
-        // Keep the digest if the image has tags. Some engines would remove the tags with it, and they may be
-        // an operator's.
+        // Keep the digest reference if the image also has tags. Some engines remove the tags along with the
+        // digest, and an operator may have created those tags.
         let image = ignore_refusal(self.inspect(&pull.reference).await)?;
         let tags = image.and_then(|image| image.repo_tags).unwrap_or_default();
         if tags.iter().any(|tag| !tag.contains('@')) { Ok(()) } else { self.untag(&pull.reference).await }
     }
 }
 
-/// Logs and ignores a repair step that the engine refuses, because it would otherwise block all deployments.
+/// Logs and ignores the engine's refusal of a repair step, so that one refused step cannot block all
+/// deployments.
 fn ignore_refusal<T: Default>(result: Result<T, EngineError>) -> Result<T, EngineError> {
     match result {
         Err(error) if !is_unavailable(&error) => {

@@ -12,7 +12,7 @@ use super::{FailedPulls, ImageManager, archive, classify_error, long_timeout_cli
 use crate::runtime::docker::EngineError;
 use crate::store::ByteStream;
 
-/// Describes the image in an archive. This is stored in backup destinations.
+/// Metadata of a saved tool image. This struct is serialized into backup destinations.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ToolImage {
     pub reference: String,

@@ -36,7 +36,7 @@ pub(super) type RecordId = u64;
 struct Record {
     boot_id: String,
     operation: Operation,
-    /// Set while a [`WriteGuard`] exists.
+    /// Start time of the operation. Set only while its [`WriteGuard`] exists.
     #[serde(skip)]
     running_since: Option<Instant>,
 }
@@ -65,7 +65,7 @@ pub(super) struct Pull {
     pub(super) reference: String,
     /// The image that had this name before the pull.
     pub(super) previous_id: Option<String>,
-    /// How often a repair has failed to finish the pull.
+    /// Number of times that a repair has failed to finish the pull.
     pub(super) failed_attempts: u32,
 }
 
@@ -76,8 +76,8 @@ pub(crate) struct WriteGuard<'a> {
 }
 
 impl Record {
-    /// Whether the record is from an earlier boot. Only then can data be lost, because the page cache
-    /// survives a restart of the server.
+    /// Whether the record is from an earlier boot. Unsynced data can be lost only across a reboot, because
+    /// the page cache survives a restart of the server process.
     fn predates_boot(&self) -> bool {
         self.boot_id != proc::boot_id()
     }
@@ -125,7 +125,7 @@ impl UnsyncedWrites {
         self.records.lock().values().any(Record::predates_boot)
     }
 
-    /// Returns the operations of this boot that have ended, and need only a sync.
+    /// Returns the operations that finished during the current boot and are waiting for a disk sync.
     pub(super) fn ended(&self) -> Vec<RecordId> {
         let records = self.records.lock();
         let ended =

@@ -16,7 +16,8 @@ use crate::store::StoreError;
 
 /// How long an unused artifact is retained, because a new deployment may be about to reference it.
 const UNUSED_ARTIFACT_RETENTION: Duration = Duration::from_secs(600);
-/// How long a delta base's retention is extended whenever it is about to expire.
+/// Extra time to keep a delta base (an old source that new uploads are diffed against) each time it is about
+/// to expire.
 const BASE_EXTENSION: Duration = Duration::from_secs(10);
 /// Interval between cleanups, which remove abandoned partial downloads and the data of deleted previews.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
@@ -102,7 +103,8 @@ impl Reconciler {
         for digest in stored_digests.iter().filter(|d| !needed_digests.contains(d)) {
             unused_since.entry(digest.clone()).or_insert(now);
         }
-        // Select the bases only when an artifact is about to be deleted, because that scans all releases.
+        // Compute the delta bases only when an artifact is about to be deleted, because computing them scans
+        // all releases.
         if !self.fetches.expired_digests(now).is_empty() {
             let extended = (now + BASE_EXTENSION).checked_sub(UNUSED_ARTIFACT_RETENTION).unwrap_or(now);
             let free_bytes = self.node_monitor.condition.free_disk;

@@ -76,7 +76,7 @@ impl TrafficHistory {
         })
     }
 
-    /// Returns the environments whose requests keep failing, once there are enough samples to know.
+    /// Returns the environments whose requests keep failing, or `None` if there are too few samples so far.
     pub(super) fn failures(&self) -> Option<&Failures> {
         self.failures.as_ref()
     }

@@ -1,13 +1,14 @@
-//! Chooses which sources a node keeps after their builds. They let the next version arrive as a delta, and
-//! let a live release be rebuilt. The artifact of a failed release is kept too, so that its owner can inspect
-//! it.
+//! Chooses which source archives a node keeps after building them. With an old archive as a base, the next
+//! version can be uploaded as a delta. The source of a live release is kept so that the release can be
+//! rebuilt. The artifact of a failed release is kept so that its owner can inspect it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use temps_core::limits::MIN_BUNDLE_BYTES;
 use temps_core::model::{ClusterState, Source};
 
-/// A node with less free disk space than this keeps no bases and no failed releases, because nothing that runs needs them.
+/// With less free disk space than this, a node deletes delta bases and the artifacts of failed releases. No
+/// running instance needs them.
 const MIN_FREE_BYTES: u64 = 5 << 30;
 /// With less free space than this, a node also deletes the sources of live releases. Their owners can upload
 /// them again.
@@ -30,8 +31,9 @@ pub(super) fn live_sources(state: &ClusterState, free_bytes: Option<u64>) -> Vec
     releases.filter_map(digest_of).collect()
 }
 
-/// Returns the digest of each project's newest source among `stored_digests`. Previews count separately, because
-/// their releases are removed with them. Also returns the artifact of each environment's failed deployment.
+/// Returns the digests to keep: each project's newest source among `stored_digests`, and the artifact of each
+/// environment's failed deployment. A project keeps one source for its previews and one for its other
+/// environments, because deleting a preview also deletes its releases.
 pub(super) fn select<'a>(
     state: &'a ClusterState,
     stored_digests: &BTreeSet<String>,

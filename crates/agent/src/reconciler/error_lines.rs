@@ -1,4 +1,5 @@
-//! Counts the error lines of this node's workers while their environment is being deployed. The cluster compares them.
+//! Counts the error lines that this node's workers log while their environment is being deployed. The cluster
+//! uses the counts to compare the new release with the old release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,7 +106,8 @@ async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Op
     let mut count = 0;
     let mut oldest_age = 0;
     while let Some(line) = lines.try_next().await.ok()? {
-        // Yield now and then, because reading the log of a local process never does.
+        // Yield to the scheduler periodically, because the log stream of a local process never yields by
+        // itself.
         tokio::task::coop::consume_budget().await;
         let age = now.saturating_sub(line.at);
         line_count += 1;

@@ -1,5 +1,5 @@
-//! Finds the environments whose requests keep failing at this node's edge. Only these are reported, so a healthy
-//! environment writes nothing to the log.
+//! Finds the environments whose requests keep failing at this node's edge. Only failing environments are
+//! reported, so a healthy environment adds no entries to the replicated log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,19 +9,20 @@ use temps_core::model::{EnvironmentId, MILLION, Ratio, SharedMap, TrafficStats};
 
 use super::outbox::{Fact, FactKey};
 
-/// Failures count as lasting if each of the last three periods has at least this many, and a failure rate
-/// above `MIN_RATE`.
+/// Minimum number of failed requests per period. An environment counts as failing if each of the last three
+/// periods reaches this number and has a failure rate above `MIN_RATE`.
 const MIN_FAILURES: u64 = 3;
 const MIN_RATE: u64 = MILLION / 10;
 /// The period lengths to try, in samples. The longer one is for applications with few requests.
 const PERIODS: [usize; 2] = [2, 8];
 const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A streak is reported once it has this many failures and has lasted for `MIN_STREAK_TIME`.
+/// Minimum length of a streak of consecutive failed requests. To be reported, the streak must also have
+/// lasted for `MIN_STREAK_TIME`.
 const MIN_STREAK: u64 = 5;
 const MIN_STREAK_TIME: Duration = Duration::from_secs(60);
-/// How long a streak is still reported after its last failure. The report must expire, because this edge may
-/// get no further request that would end the streak, while requests succeed at other edges.
+/// How long a streak is still reported after its last failure. The report must expire, because the
+/// environment may recover without this edge ever seeing a successful request.
 const STREAK_REPORT_TIME: Duration = Duration::from_secs(60 * 60);
 const STREAK_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -40,7 +41,7 @@ struct Streak {
 }
 
 impl Streaks {
-    /// Adds the requests between two samples of the edge's counters.
+    /// Updates the streaks with the requests that arrived between two samples of the edge's counters.
     pub(super) fn record(
         &mut self,
         newer: &SharedMap<EnvironmentId, TrafficStats>,
@@ -64,7 +65,7 @@ impl Streaks {
         }
     }
 
-    /// Forgets an environment's streak, because a deployment may have ended it.
+    /// Resets an environment's streak, because a deployment may have fixed the failures.
     pub(super) fn forget(&mut self, id: EnvironmentId) {
         self.0.remove(&id);
     }

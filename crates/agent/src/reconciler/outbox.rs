@@ -86,8 +86,8 @@ impl Outbox {
             return None;
         }
         self.retry_at = None;
-        // Send the latest traffic counts along with any fact that may end a deployment, so that its receipt
-        // is up to date.
+        // Send the latest traffic counts along with any fact that may end a deployment, so that the
+        // deployment's final request counts are up to date.
         let may_end_deployment = facts.iter().any(|fact| {
             matches!(fact.key, FactKey::Applied | FactKey::Instance(_)) && self.is_due(fact, now)
         });
@@ -133,7 +133,7 @@ impl Outbox {
         self.retry_at = Some(now + RETRY_DELAY);
     }
 
-    /// Whether no report is in flight or waits for its retry.
+    /// Whether the outbox has no report in flight and no retry scheduled.
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight_facts.is_none() && self.retry_at.is_none()
     }

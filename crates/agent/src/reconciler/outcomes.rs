@@ -135,8 +135,8 @@ impl Reconciler {
     }
 }
 
-/// Returns the task name for errors of both stopping and removing an instance. With one name, a successful
-/// removal also clears the errors of a failed stop.
+/// Returns the task name under which errors from stopping or removing an instance are recorded. Both use the
+/// same name, so that a successful removal also clears the error of a failed stop.
 fn removal_task(id: InstanceId) -> String {
     format!("the removal of instance {id}")
 }

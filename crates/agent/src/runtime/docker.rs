@@ -80,7 +80,7 @@ pub trait ImageSource: Send + Sync + 'static {
     /// Fails if the image cannot be loaded.
     async fn ensure_empty(&self, tag: &str) -> Result<(), EngineError>;
 
-    /// Waits until what the engine has written is on its disks.
+    /// Flushes the engine's writes to disk, and waits for the flush to finish.
     async fn sync(&self);
 
     /// Removes the image loaded from the artifact with this digest. Succeeds if there is none.
@@ -122,7 +122,7 @@ pub struct DockerRuntime {
     capabilities: BTreeSet<String>,
     host_name_config: Option<HostNameConfig>,
     network_options: NetworkOptions,
-    /// Why the engine refused IPv6 for the last network that should have had it.
+    /// The engine's error message, if it refused the most recent attempt to create a network with IPv6.
     ipv6_refusal: parking_lot::Mutex<Option<String>>,
     ledger: Option<Arc<dyn Ledger>>,
     file_limits: file_limits::DefaultFileLimits,

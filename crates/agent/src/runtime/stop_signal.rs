@@ -2,8 +2,9 @@
 //! Both runtimes use this.
 //!
 //! A wrapper must not get the signal, because it would exit at once and so stop the container. The program's
-//! children must not get it either, because programs such as Celery let them finish their jobs. The wrappers
-//! are suspended until the programs have exited, so that they cannot start another command.
+//! children must not get it either, because programs such as Celery wait for their workers to finish the
+//! current jobs. The wrappers are suspended until the programs have exited, so that a wrapper cannot start
+//! another command.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::host::proc::{self, Process, Stat};
 
 const INITS: [&str; 6] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini", "tini-static"];
 const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
-/// These count as wrappers, because they forward the signal only to the shell that runs their script.
+/// Package managers count as wrappers, because they forward the signal only to the shell that runs their
+/// script.
 const PACKAGE_MANAGERS: [&str; 5] = ["corepack", "npm", "npx", "pnpm", "yarn"];
 /// Maximum number of processes to examine, in case an instance forks without end.
 const MAX_PROCESSES: usize = 4_096;
@@ -35,7 +37,7 @@ pub(super) trait ProcessTree: Sync {
 pub(super) struct ProcessInfo {
     pid: i32,
     stat: Stat,
-    /// The start of the command line, without directories.
+    /// The first three words of the command line, each without its directory part.
     words: Vec<String>,
 }
 
@@ -57,10 +59,11 @@ impl ProcessInfo {
     }
 
     fn is_wrapper(&self) -> bool {
-        // For example `node yarn-4.5.0.cjs`.
+        // Detect a package manager that runs as a Node.js script, such as `node yarn-4.5.0.cjs`.
         let script = self.words.get(1).and_then(|word| word.split(['.', '-']).next());
         let is_run = self.words.get(1).is_some_and(|word| word == "run");
-        // Bun is a wrapper only if it runs a script of package.json. It runs a file in its own process.
+        // `bun run` is a wrapper only for a package.json script. Given a file name, Bun runs the file itself,
+        // without a child process.
         let names_file = self.words.get(2).is_some_and(|word| word.contains('.'));
         self.is_one_of(&SHELLS)
             || self.is_one_of(&PACKAGE_MANAGERS)
@@ -164,8 +167,8 @@ impl Recipients {
     }
 }
 
-/// Sends the stop signal to the programs of a local instance, and once they have exited, to the rest of its
-/// process group.
+/// Sends the stop signal to the programs of a local instance. After they have exited, sends it to the rest of
+/// the instance's process group.
 pub(super) async fn stop_local(root: Process, signal: Signal, deadline: Instant) {
     let processes = root.list().await.unwrap_or_default();
     let recipients = match (Recipients::find_signalled(&processes), Recipients::find(&processes, signal)) {
@@ -184,7 +187,7 @@ fn each(signal: Signal, pids: &[i32]) -> Vec<(Signal, i32)> {
     pids.iter().map(|pid| (signal, *pid)).collect()
 }
 
-/// A process of this machine with its descendants.
+/// Treats a local process and its descendants as a process tree.
 impl ProcessTree for Process {
     async fn list(&self) -> Option<Vec<ProcessInfo>> {
         let root = *self;

@@ -37,8 +37,9 @@ impl DiskSpace {
         Ok(Self { free, size }.with_inodes(stats.files_available(), stats.files()))
     }
 
-    /// Accounts for a shortage of inodes, which also prevents new files. If under a quarter of the inodes are
-    /// free, the free space is capped at the same fraction of the disk.
+    /// Lowers the free space if inodes are scarce, because a disk without free inodes is also full. If less
+    /// than a quarter of the inodes are free, caps the free space proportionally: with 10% of the inodes
+    /// free, at most 10% of the disk counts as free.
     fn with_inodes(self, free_count: u64, count: u64) -> Self {
         if free_count >= count / 4 {
             return self;

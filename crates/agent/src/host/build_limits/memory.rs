@@ -1,4 +1,4 @@
-//! How much memory build steps get. All sizes are in bytes.
+//! Computes and sets the memory limits of build steps. All sizes are in bytes.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -15,7 +15,7 @@ pub(super) struct MemoryCgroup {
     dir: PathBuf,
     limit_file: &'static str,
     events_file: &'static str,
-    /// Prefix of the lines of `memory.stat` that include descendants.
+    /// Prefix of the `memory.stat` keys whose values include child cgroups.
     stat_prefix: &'static str,
 }
 
@@ -54,8 +54,8 @@ impl MemoryCgroup {
 
     /// Sets the step's memory limit. Swap stays unlimited, so that the build swaps rather than production.
     pub(super) fn set_limit(&self, bytes: u64) -> io::Result<()> {
-        // Make an OOM kill take the whole step at once. Errors are ignored, because cgroup v1 lacks this
-        // setting.
+        // Make the OOM killer kill all of the step's processes together. Ignore errors, because cgroup v1
+        // lacks this setting.
         let _ = write_setting(&self.dir, "memory.oom.group", 1);
         write_setting(&self.dir, self.limit_file, bytes)
     }
@@ -71,17 +71,17 @@ impl MemoryCgroup {
     }
 }
 
-/// Returns the limit for one step: the budget minus what the other steps use. `usages` lists all steps,
-/// including this one. If they exceed the budget together, only the largest must shrink. The others get
-/// `None`, and keep their current limits.
+/// Returns the memory limit for one step: the budget minus what the other steps use. `usages` lists all
+/// steps, including this one. If the total exceeds the budget, only the largest step gets a new limit. For
+/// the other steps this returns `None`, and they keep their current limits.
 pub(super) fn step_limit(budget: u64, usage: u64, usages: &[u64]) -> Option<u64> {
     let total: u64 = usages.iter().sum();
     (total <= budget || usages.iter().max() == Some(&usage))
         .then(|| budget.saturating_sub(total - usage).max(MIN_LIMIT))
 }
 
-/// Subtracts a reserve from the free memory. The reserve lets production grow between two polls, and keeps
-/// its executables in the page cache.
+/// Subtracts a reserve from the free memory. The reserve lets running applications grow between two polls,
+/// and keeps their executables in the page cache.
 fn without_reserve(total: u64, free: u64) -> u64 {
     free - (total / 10).clamp(64 * MIB, 512 * MIB).min(free / 2)
 }

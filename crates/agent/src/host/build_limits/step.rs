@@ -1,4 +1,4 @@
-//! Recognizes a running build step by its cgroups, of version 1 or 2.
+//! Identifies a running build step by its cgroups. Supports cgroup v1 and v2.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -95,12 +95,14 @@ impl Step {
     }
 }
 
-/// Returns a step's limit on processes and threads. It grows with the CPU count, as build tools' workers do.
+/// Returns the maximum number of processes and threads for a step. It scales with the CPU count, because
+/// build tools start more workers on more CPUs.
 fn max_pids() -> usize {
     (512 * std::thread::available_parallelism().map_or(1, usize::from)).max(4_096)
 }
 
-/// A step's cgroup is `PARENT/buildkit/ID` with the `cgroupfs` driver, and `SLICE:docker:ID` with the `systemd` driver.
+/// Extracts a step's ID from its cgroup path. The path is `PARENT/buildkit/ID` with the `cgroupfs` driver,
+/// and `SLICE:docker:ID` with the `systemd` driver.
 fn step_id(dir: &Path) -> Option<&str> {
     let name = dir.file_name()?.to_str()?;
     if dir.parent()?.ends_with(PARENT_NAME) { Some(name) } else { Some(name.split_once(".slice:docker:")?.1) }

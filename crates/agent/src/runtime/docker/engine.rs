@@ -217,7 +217,8 @@ impl Engine {
         }
     }
 
-    /// Returns the label of a cluster's containers, if the engine has any.
+    /// Returns the `key=value` label that marks a cluster's containers, or `None` if the engine has no
+    /// container with that label.
     ///
     /// # Errors
     /// Fails if the engine is unavailable.

@@ -34,8 +34,8 @@ use crate::runtime::{InstanceJob, StartError};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NetworkOptions {
     pub address_range: Option<AddressRange>,
-    /// Whether new networks get IPv6 where that is safe. If unset, they do, except for environments that were
-    /// created before version 0.16.
+    /// Whether to enable IPv6 on new networks where that is safe. `None` enables it, except for environments
+    /// that were created before version 0.16.
     pub ipv6: Option<bool>,
 }
 
@@ -48,7 +48,8 @@ pub(super) struct SharedResources {
 }
 
 pub(super) struct SharedNetwork {
-    /// The engine's ID for the network, or the network mode of a rehearsal.
+    /// The container's Docker network mode. Normally this is the network's ID. For a migration rehearsal, it
+    /// is `container:NAME` or `none`.
     pub(super) mode: String,
     /// Whether Temps has enabled IPv6 on the network. `false` if IPv6 comes from the engine's defaults.
     pub(super) has_ipv6: bool,
@@ -69,8 +70,8 @@ impl SharedNetwork {
 /// A project name and an environment name.
 type EnvNames<'a> = (&'a str, &'a str);
 
-/// Finds or creates an environment's network. Its ID is needed because network names are not unique, and the
-/// engine refuses to start a container in a network with an ambiguous name.
+/// Finds or creates an environment's network, and returns it by ID. The name is not enough, because network
+/// names are not unique, and the engine refuses to start a container if the name is ambiguous.
 async fn ensure_network(runtime: &DockerRuntime, task: &InstanceTask) -> Result<SharedNetwork, EngineError> {
     let engine = &*runtime.engine;
     let owner = &runtime.owner;

@@ -64,9 +64,8 @@ pub(in crate::runtime::docker) fn container_request(
     let stop_seconds = task.stop_grace.div_ceil(1_000);
     let options = &mut task.process.container.clone();
     if task.preview {
-        // Drop the options with which a preview could get a higher CPU priority than production and the
-        // server. They are ignored rather than rejected, because a preview shares its temps.toml with
-        // production.
+        // Drop the options that could give a preview a higher CPU priority than production and the server. Do
+        // not reject them, because a preview uses the same temps.toml as production.
         options.cap_add.remove("SYS_NICE");
         options.ulimits.retain(|name, _| !matches!(name.as_str(), "nice" | "rtprio"));
     }

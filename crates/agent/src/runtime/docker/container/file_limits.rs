@@ -29,7 +29,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 pub(in crate::runtime::docker) struct DefaultFileLimits(Mutex<Option<Measurement>>);
 
 struct Measurement {
-    /// Detects a restart of the engine, after which `Engine::info` returns a different `Arc`.
+    /// The engine info at the time of the measurement. Used to detect an engine restart, after which
+    /// `Engine::info` returns a different `Arc`.
     engine_info: Arc<SystemInfo>,
     expires_at: Instant,
     result: Result<FileLimits, String>,

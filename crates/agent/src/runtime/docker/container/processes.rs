@@ -1,8 +1,8 @@
 //! Lists and signals the processes of a container.
 //!
 //! Signals are sent by a shell inside the container, because the engine can signal only the init process, and
-//! the server lacks permission to signal the others. An image without a shell does not need this, because it
-//! cannot have wrapper scripts.
+//! the server lacks permission to signal the other processes. An image without a shell cannot have wrapper
+//! scripts, so signalling its init process is enough.
 
 use bollard::container::LogOutput;
 use bollard::exec::StartExecResults;
@@ -16,7 +16,8 @@ use crate::runtime::docker::engine::{Engine, EngineError, SLOW_TIMEOUT};
 use crate::runtime::docker::instances::liveness::init_process;
 use crate::runtime::stop_signal::{ProcessInfo, ProcessTree};
 
-/// Prints a line for each process, the init first: its `stat`, a tab, and the start of its command line.
+/// Prints one line per process, starting with init. Each line has the contents of the `stat` file, a tab, and
+/// the start of the command line.
 const LIST_SCRIPT: &str = r#"for p in /proc/[0-9]*; do
     read -r stat <$p/stat && printf '%s\t%.300s\n' "$stat" "$(tr '\0\n\t' '   ' <$p/cmdline)"
 done"#;
@@ -25,7 +26,8 @@ const MAX_OUTPUT_BYTES: usize = 4 << 20;
 pub(in crate::runtime::docker) struct ContainerProcesses<'a> {
     engine: &'a Engine,
     id: &'a str,
-    /// The init process, if the server can see it. Listing is then cheap, and all PIDs are those of the host.
+    /// The container's init process, if it is visible in the server's `/proc`. In that case processes are
+    /// listed cheaply from the host, and all PIDs are host PIDs.
     init: Option<Process>,
 }
 

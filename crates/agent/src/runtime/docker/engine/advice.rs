@@ -10,11 +10,11 @@ use crate::host::routes;
 use crate::runtime::docker::network::{daemon_settings, ipv6, mtu};
 use crate::runtime::docker::{DockerRuntime, Limitation, network};
 
-/// A lower hard limit on open files causes a warning.
+/// Warn if the hard limit on open files is below this value.
 const MIN_OPEN_FILES: u64 = 16_384;
 const AWS_DEFAULT_VPC: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(172, 31, 0, 0), 16);
-/// Advises a reboot, because restarting the engine is not enough: with `live-restore`, it leaves its default
-/// bridge unchanged while containers run.
+/// Common ending of advice to edit `daemon.json`. It asks for a reboot, because with `live-restore`,
+/// restarting the engine does not update the default bridge while containers run.
 const IN_DAEMON_FILE: &str = "in /etc/docker/daemon.json, then reboot the machine with `temps nodes reboot`";
 
 /// A warning for `temps doctor`.

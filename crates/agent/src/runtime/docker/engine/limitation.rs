@@ -50,8 +50,8 @@ impl Limitation {
         Ok(is_foreign.then_some(Self::OtherNetwork).or(has_option("name=selinux").then_some(Self::Selinux)))
     }
 
-    /// Whether a node must refuse to start using the engine. The other limitations only cause a warning,
-    /// because an operator can work around them with routes or SELinux rules.
+    /// Whether this limitation prevents a node from adopting the engine. The remaining limitations only cause
+    /// a warning, because an operator can work around them with routes or SELinux rules.
     #[must_use]
     pub fn is_unsupported(self) -> bool {
         match self {

@@ -18,7 +18,8 @@ use super::{Engine, EngineError};
 use crate::http_client;
 
 impl Engine {
-    /// Opens a connection, which the caller must poll. Without `read_buffer_bytes`, the buffer adapts to the traffic.
+    /// Opens a connection to the engine, which the caller must poll. If `read_buffer_bytes` is `None`, hyper
+    /// sizes the read buffer adaptively.
     pub(crate) async fn open_connection<B>(
         &self,
         read_buffer_bytes: Option<usize>,

@@ -85,8 +85,8 @@ impl DockerRuntime {
                 .flatten()
                 .find_map(|name| self.owner.owned_instance(name, container.labels.as_ref()?))
         };
-        // Exclude instances from the cleanup of commands, because an instance can inherit the command label
-        // from its image.
+        // Exclude instance containers when removing stale command containers, because an instance can inherit
+        // the command label from its image.
         let (owned, others): (Vec<_>, Vec<_>) = summaries.into_iter().partition(|c| instance_of(c).is_some());
         exec::remove_stale_containers(self, &others).await;
         Ok(owned.iter().filter_map(instance_of).collect())

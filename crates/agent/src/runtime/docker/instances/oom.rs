@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// Maximum time from an OOM kill to the exit that the engine records.
 const MAX_EXIT_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
-/// The machine's count of OOM kills, and when it was last seen to rise.
+/// The machine's count of OOM kills, and the time when an increase was last observed.
 pub(in crate::runtime::docker) struct OomKills(Mutex<(u64, Option<Timestamp>)>);
 
 impl OomKills {
@@ -18,7 +18,8 @@ impl OomKills {
         Self(Mutex::new((count, None)))
     }
 
-    /// Call this every few seconds while an instance runs, because a kill gets the time at which it is observed.
+    /// Records the current count of OOM kills. Call this every few seconds while an instance runs, because
+    /// the time of the call is used as the time of the kill.
     pub(in crate::runtime::docker) fn observe(&self, count: u64, now: Timestamp) {
         let mut state = self.0.lock();
         if count > state.0 {

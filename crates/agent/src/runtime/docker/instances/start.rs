@@ -113,8 +113,8 @@ async fn create_and_start(
     })?;
 
     if !task.volumes.is_empty() {
-        // Wait for the commands that have borrowed the volumes. They are being stopped in favor of this
-        // instance.
+        // Wait until the one-off commands that use these volumes have exited. They are being stopped so that
+        // this instance can start.
         runtime.volumes.pauses.await_return(task.instance.environment).await;
     }
     let _pause_guard = runtime.volumes.await_use(task).await?;

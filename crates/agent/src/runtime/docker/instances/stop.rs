@@ -157,7 +157,7 @@ pub(in crate::runtime::docker) async fn remove(
     runtime.secrets.remove(&name)?;
     state_dir.remove()?;
     if container.label(PROCESS_LABEL) == temps_core::model::RELEASE_PROCESS {
-        // Ignore errors: the periodic sweep removes any holders that remain.
+        // Ignore errors, because the periodic cleanup removes any helper containers that remain.
         let _ = network::rehearsal::remove_networks(runtime, |id| id == instance).await;
     }
     network::remove_if_unused(runtime, (container.label(PROJECT_LABEL), container.label(ENVIRONMENT_LABEL)))

@@ -35,7 +35,8 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
     let mut destinations = resolve_control_addresses(state).await;
     let mut taken: Vec<_> = networks.iter().flat_map(subnets_of).collect();
     let mut foreign = routes::destinations();
-    // Avoid the other nodes' addresses too. In some clouds, only the default route covers them.
+    // Avoid the other nodes' addresses too. Add them explicitly, because in some clouds they are reached
+    // through the default route and so do not appear in the routing table.
     foreign.extend(destinations.iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(Ipv4Net::from(*address)),
         IpAddr::V6(_) => None,
@@ -81,14 +82,15 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
     )))
 }
 
-/// Whether the environment gets IPv6 by default. One from before version 0.16 does not, because it may depend
-/// on a service that allows only its IPv4 address.
+/// Whether the environment gets IPv6 by default. An environment created before version 0.16 does not, because
+/// it may depend on an external service that allows only the node's IPv4 address.
 fn has_current_defaults(state: Option<&ClusterState>, task: &InstanceTask) -> bool {
     let target = Target { project: &task.project, environment: &task.environment, is_preview: task.preview };
     state.is_none_or(|state| legacy_defaults::has_overload_defaults(state, target))
 }
 
-/// Returns the ranges in order of preference. `foreign` has the addresses that are in use outside the engine.
+/// Returns the address ranges to choose a subnet from, in order of preference. `foreign` lists the addresses
+/// that are in use outside the engine.
 async fn ranges(runtime: &DockerRuntime, foreign: &[Ipv4Net]) -> Result<Vec<Ipv4Net>, EngineError> {
     if let Some(range) = runtime.network_options.address_range {
         return Ok(vec![range.0]);
@@ -99,8 +101,8 @@ async fn ranges(runtime: &DockerRuntime, foreign: &[Ipv4Net]) -> Result<Vec<Ipv4
     let mut ranges: Vec<Ipv4Net> = pools.filter_map(|pool| pool.base.as_ref()?.parse().ok()).collect();
     let pool_count = ranges.len();
     ranges.extend(subnet::default_ranges());
-    // Try ranges that contain a foreign address last. The private network there probably has more subnets
-    // than this machine has routes for.
+    // If part of a range is in use outside the engine, try that range last. It probably belongs to a private
+    // network with more subnets than this machine's routes show.
     ranges[pool_count..].sort_by_key(|range| foreign.iter().any(|other| range.contains(other)));
     Ok(ranges)
 }
@@ -161,8 +163,8 @@ fn request(
     }
     let subnet = IpamConfig {
         subnet: Some(subnet.to_string()),
-        // Set the gateway explicitly. Otherwise some engines before Docker 24 fail to start after a power
-        // loss during the network's removal.
+        // Set the gateway explicitly. Without it, some engines older than Docker 24 fail to start if a power
+        // loss interrupts the network's removal.
         gateway: subnet.hosts().next().map(|address| address.to_string()),
         ..IpamConfig::default()
     };
@@ -171,7 +173,8 @@ fn request(
         driver: Some("bridge".to_owned()),
         labels: Some(network_labels(&runtime.owner, names)),
         options: Some(options),
-        // On with an IPv6 subnet, off with `ipv6 = false` in server.toml, and otherwise the engine's default.
+        // Enable IPv6 if there is an IPv6 subnet, and disable it if server.toml has `ipv6 = false`. In all
+        // other cases, use the engine's default.
         enable_ipv6: ipv6_subnet
             .is_some()
             .then_some(true)
@@ -184,8 +187,8 @@ fn request(
     }
 }
 
-/// Returns a random interface name of the maximum length. `packaging/temps-firewall` matches its prefix, and an
-/// operator's rules for the engine's own names (`br-*`) match it too.
+/// Returns a random bridge name of the maximum length for an interface. The prefix `br-temps` matches both
+/// the rules of `packaging/temps-firewall` and an operator's firewall rules for Docker bridges (`br-*`).
 fn new_bridge_name() -> String {
     format!("br-temps{:07x}", RandomState::new().hash_one(()) >> 36)
 }

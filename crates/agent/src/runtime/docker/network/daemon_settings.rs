@@ -29,8 +29,8 @@ pub(in crate::runtime::docker) async fn read(engine: &Engine) -> io::Result<Valu
     Ok(settings.into())
 }
 
-/// Returns the PID of dockerd. Either dockerd has opened the socket, or its parent has, as with systemd's socket
-/// activation.
+/// Returns the PID of dockerd. The process that created the engine's socket is either dockerd itself or, with
+/// systemd socket activation, its parent.
 async fn find_process(engine: &Engine) -> io::Result<i32> {
     let owner = UnixStream::connect(engine.socket()).await?.peer_cred()?.pid();
     let is_engine =

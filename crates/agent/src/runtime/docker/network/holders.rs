@@ -57,8 +57,8 @@ impl HostNameConfig {
 }
 
 /// Ensures that a helper container is running for each host name that the instance links to. An error
-/// postpones the instance's start, because nothing would add a missing name while the instance runs. The exception is a
-/// refusal of an optional name.
+/// postpones the instance's start, because missing names are not added later. However, if the engine refuses
+/// the container for an optional name, the instance starts without that name.
 pub(super) async fn ensure_host_names(
     runtime: &DockerRuntime,
     network: &SharedNetwork,
@@ -123,8 +123,8 @@ async fn ensure_name_container(
         }
         start_holder(runtime, container_name, body).await?;
     }
-    // Start the instance even if the name is not ready. The holder keeps retrying, and the edge itself
-    // reports if it cannot listen for holders.
+    // Start the instance even if the host name is not ready. The helper container keeps retrying, and if the
+    // edge cannot accept its connection, the edge reports that error itself.
     if let Err(error) = await_name(holders, task, name, READY_TIMEOUT).await {
         tracing::warn!(name, %error, "starting an instance before one of its host names is ready");
     }

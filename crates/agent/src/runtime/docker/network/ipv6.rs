@@ -12,8 +12,8 @@ use crate::runtime::docker::engine::Engine;
 use crate::runtime::docker::engine::advice::Advice;
 
 /// A file that makes glibc prefer IPv4, as other resolvers do when the IPv6 address is private. Without it, a
-/// server that binds its own host name, such as Next.js, would listen only on IPv6. The edge connects over
-/// IPv4.
+/// server that binds its own host name, such as Next.js, would listen only on IPv6. The edge could not reach
+/// that server, because the edge connects over IPv4.
 pub(super) const RESOLVER_FILE: (&str, &str) = ("/etc/gai.conf", "precedence ::ffff:0:0/96 100\n");
 /// The first version that masquerades IPv6 by default, and also keeps other machines from routing to containers.
 const MIN_ENGINE_VERSION: u32 = 28;

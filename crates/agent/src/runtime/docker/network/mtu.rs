@@ -1,5 +1,5 @@
-//! Chooses the MTU of networks. Downloads hang if a container's MTU exceeds the path's and no ICMP message reports
-//! that.
+//! Chooses the MTU of container networks. It must not exceed the path MTU, because downloads hang if
+//! oversized packets are dropped without an ICMP error.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,9 @@
-//! The network of a rehearsal, which has only a loopback interface.
+//! Creates the loopback-only network for a rehearsal, which is a trial run of the release command against a
+//! scratch database server.
 //!
-//! Each database has a holder that listens on a separate loopback address. The edge forwards those
-//! connections to the scratch server. The first holder owns the network namespace and its `/etc/hosts`. The
-//! other holders and the release command join that namespace.
+//! Each database gets a helper container (a holder) that listens on its own loopback address. The edge
+//! forwards those connections to the scratch server. The first holder owns the network namespace and its
+//! `/etc/hosts`. The other holders and the release command join that namespace.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;

@@ -1,19 +1,21 @@
 //! Chooses the IPv4 subnet of a new network. Performs no I/O.
 //!
-//! A network cannot grow, so it gets a larger subnet than it needs while the lower half of the range has one
-//! free. The upper half is reserved for subnets of the minimum size.
+//! A network cannot be resized later, so it gets a larger subnet than it needs if the lower half of the
+//! address range has room. The upper half is reserved for subnets that are only as large as needed.
 
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use ipnet::Ipv4Net;
 
-/// Has 1,021 addresses for containers. More would be useless, because a Linux bridge has only 1,023 ports.
+/// Prefix length with room for 1,021 containers. A larger subnet would be useless, because a Linux bridge has
+/// only 1,023 ports.
 pub(super) const LARGE: u8 = 22;
 pub(super) const MEDIUM: u8 = 24;
-/// Has 61 addresses for containers.
+/// Prefix length with room for 61 containers.
 pub(super) const SMALL: u8 = 26;
-/// Rarely used private ranges, for when the engine's own are full or routed elsewhere.
+/// Rarely used private ranges. They are the fallback if the engine's built-in ranges are full or routed
+/// elsewhere.
 const SPARE_RANGES: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 213, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 192, 0), 18),
@@ -24,7 +26,7 @@ const SPARE_RANGES: [Ipv4Net; 3] = [
 #[derive(Clone, Copy, Debug)]
 pub struct AddressRange(pub(in crate::runtime::docker) Ipv4Net);
 
-/// The prefix lengths that suit a network.
+/// The preferred size and the required size of a network, as prefix lengths.
 #[derive(Clone, Copy)]
 pub(super) struct Size {
     pub(super) preferred: u8,

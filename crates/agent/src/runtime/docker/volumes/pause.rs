@@ -34,7 +34,7 @@ pub(in crate::runtime::docker) struct Pauses {
 struct Gate {
     /// Read-locked while a container starts, write-locked during a pause.
     lock: Arc<RwLock<()>>,
-    /// Read-locked while a command has borrowed the volumes.
+    /// Read-locked while a one-off command uses the volumes in place of an instance.
     loan: Arc<RwLock<()>>,
     resume_lock: Arc<tokio::sync::Mutex<()>>,
     is_paused: bool,
@@ -66,7 +66,8 @@ impl Pauses {
         self.update(environment, |gate| Arc::clone(&gate.lock)).read_owned().await
     }
 
-    /// Keeps instances with volumes from starting while the guard lives.
+    /// Reserves the environment's volumes for a one-off command. Instances that use volumes cannot start
+    /// until the guard is dropped.
     pub(in crate::runtime::docker) async fn borrow(
         &self,
         environment: EnvironmentId,
@@ -74,7 +75,7 @@ impl Pauses {
         self.update(environment, |gate| Arc::clone(&gate.loan)).read_owned().await
     }
 
-    /// Waits until the commands that have borrowed the volumes have stopped.
+    /// Waits until all commands that reserved the volumes with [`Self::borrow`] have stopped.
     pub(in crate::runtime::docker) async fn await_return(&self, environment: EnvironmentId) {
         drop(self.update(environment, |gate| Arc::clone(&gate.loan)).write_owned().await);
     }

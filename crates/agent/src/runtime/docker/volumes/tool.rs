@@ -73,13 +73,14 @@ impl DockerRuntime {
         HashMap::from(labels.map(|(name, value)| (name.to_owned(), value)))
     }
 
-    /// Returns the name of the container that mounts the source of a copy. It must differ from the target,
-    /// because the engine locks a container while reading its files.
+    /// Returns the name of the container that mounts the source volume of a copy. The source and the target
+    /// need separate containers, because the engine locks a container while reading its files.
     fn source_name(&self, environment: EnvironmentId) -> String {
         format!("{}-source", self.tool_name(environment))
     }
 
-    /// Copies a volume into the one that an environment's tool container mounts at `path`.
+    /// Copies the contents of `volume` to `path` in an environment's tool container, where the target volume
+    /// is mounted.
     ///
     /// # Errors
     /// Fails if the engine is unavailable or refuses, or the disk is full.

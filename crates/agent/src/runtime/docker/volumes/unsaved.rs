@@ -1,6 +1,8 @@
-//! Finds the data that a container has outside `[volumes]`, and keeps it when the container is removed.
+//! Finds the data that a container has written outside `[volumes]`, and saves it when the container is
+//! removed.
 //!
-//! The server may not read the engine's directories, and the image may have no shell, so this uses only the engine's API.
+//! Uses only the engine's API, because the server lacks permission to read the engine's directories, and the
+//! image might have no shell.
 
 mod archive;
 mod keep;
@@ -25,7 +27,7 @@ pub(in crate::runtime::docker) use self::progress::Progress;
 pub use self::records::KeptRecords;
 
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
-/// Enough for about 200,000 changed files.
+/// Maximum size of the engine's list of changes. This allows about 200,000 changed files.
 const MAX_CHANGES_BYTES: usize = 16 << 20;
 /// The engine's codes for the kinds of change.
 const ADDED: u64 = 1;
@@ -43,7 +45,7 @@ impl DockerRuntime {
         Ok(paths.map(|(path, _)| place(path, UnsavedKind::ImageVolume)).collect())
     }
 
-    /// Returns the databases and uploads in an instance's own layer.
+    /// Returns the database files and uploads in the writable layer of an instance's container.
     ///
     /// # Errors
     /// Fails if the engine is unavailable, or the instance has no container.

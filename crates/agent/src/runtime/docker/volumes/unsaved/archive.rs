@@ -13,7 +13,8 @@ use tar::Archive;
 use crate::runtime::docker::engine::Engine;
 use crate::runtime::docker::volumes::volume_user::download;
 
-/// Enough for the headers of about 500 empty directories.
+/// Number of bytes to read from the start of an archive. This covers the headers of about 500 empty
+/// directories.
 const PREFIX_BYTES: usize = 256 * 1024;
 
 /// Returns `false` only if it is certain that no file below `path` has any content.
@@ -36,8 +37,8 @@ pub(super) async fn owner(engine: &Engine, container: &str, path: &str) -> io::R
     Archive::new(prefix.as_slice()).entries()?.next().ok_or(io::ErrorKind::NotFound)??.header().uid()
 }
 
-/// Copies a path of one container into a directory of another, with owners and modes. Returns the size of the archive,
-/// which is 0 if the path does not exist.
+/// Copies a path from one container into a directory in another container, preserving owners and modes.
+/// Returns the size of the archive, which is 0 if the path does not exist.
 pub(in crate::runtime::docker) async fn copy(
     engine: &Engine,
     (source, path): (&str, &str),

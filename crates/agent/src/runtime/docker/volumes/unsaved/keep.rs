@@ -56,8 +56,8 @@ impl DockerRuntime {
             container.instance.filter(|_| has_run_application && process(container).is_some())
             && self.layer_size(container, PROBE_TIMEOUT).await != Some(0)
         {
-            // Report the instance as gone during the copy only if it has exited. If someone has restarted the
-            // container, the replacement of an exclusive instance must wait.
+            // Report the instance as gone during the copy only if it has exited. Someone may have restarted
+            // the container, and then a replacement that must not run alongside it has to wait.
             let _guard = (container.state == State::Exited).then(|| self.unsaved.begin_keeping(instance));
             self.keep_layer_data(container, instance).await?;
         }
@@ -74,8 +74,8 @@ impl DockerRuntime {
         Ok(())
     }
 
-    /// Records a kept volume. A failure is only logged, so that a full disk cannot block the container's
-    /// removal, which frees space.
+    /// Records a volume that holds data saved from a removed container. A failure is only logged, so that a
+    /// full disk cannot block the container's removal, which frees space.
     fn record_kept(&self, record: &KeptData) {
         let KeptData { project, environment, engine_name: volume, .. } = record;
         if !self.kept.contains(volume)
@@ -85,8 +85,8 @@ impl DockerRuntime {
         }
     }
 
-    /// Copies the data in a container's writable layer into volumes. Fails only if the engine is unavailable,
-    /// because any other error would recur on each retry and block the rollout.
+    /// Copies the data in a container's writable layer into volumes. Fails only if the engine is unavailable.
+    /// Other errors are not returned, because they would recur on each retry and block the rollout.
     async fn keep_layer_data(&self, container: &Container, instance: InstanceId) -> Result<(), EngineError> {
         let findings = match self.scan_changes(container).await {
             Ok(findings) => findings,
@@ -109,8 +109,8 @@ impl DockerRuntime {
             }
             let mut record = describe(container, &name, place(&finding.path, finding.kind));
             let _turn = self.unsaved.copy_lock.lock().await;
-            // Free the name before the copy, so that a timeout here can be retried. A failed copy is not
-            // retried.
+            // Remove any leftover container with this name before the copy begins. A timeout here is retried,
+            // whereas a failure during the copy is final.
             unless_refused(self.engine.free_container_name(&name).await)?;
             let result = timeout(COPY_TIMEOUT, self.copy_to_volume(container, finding, &record)).await;
             unless_refused(self.engine.discard_container(&name).await)?;
@@ -130,7 +130,8 @@ impl DockerRuntime {
         Ok(())
     }
 
-    /// Fills the record's volume through a container of the same name, and returns the number of bytes.
+    /// Copies the files of `finding` into the volume that `record` names, using a temporary container with
+    /// the volume's name. Returns the number of bytes copied.
     async fn copy_to_volume(
         &self,
         container: &Container,

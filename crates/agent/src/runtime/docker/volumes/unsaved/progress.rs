@@ -17,7 +17,7 @@ pub(in crate::runtime::docker) struct Progress {
 
 #[derive(Clone, Debug)]
 pub(super) struct Scan {
-    /// The size of the container's own layer, if the engine has measured it.
+    /// The size of the container's writable layer, if the engine has measured it.
     pub(super) size: Option<i64>,
     pub(super) findings: Vec<Finding>,
 }

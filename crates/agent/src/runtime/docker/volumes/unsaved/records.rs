@@ -1,5 +1,5 @@
-//! The node's records of kept volumes, one file per volume. Labels cannot serve for this, because the engine
-//! cannot label an existing volume.
+//! Records the volumes that hold data saved from removed containers, in one file per volume. Volume labels
+//! cannot be used instead, because the engine cannot label an existing volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -104,8 +104,8 @@ impl DockerRuntime {
         Ok(request.await?.volumes.into_iter().flatten().map(|volume| volume.name).collect())
     }
 
-    /// Returns the free bytes on the engine's disk. If the server cannot see that disk, uses the data
-    /// directory's.
+    /// Returns the free bytes on the engine's disk. If the server cannot see that disk, measures the disk of
+    /// the data directory instead.
     pub async fn free_volume_space(&self) -> io::Result<u64> {
         let root = PathBuf::from(self.engine.info().await?.docker_root_dir.clone().unwrap_or_default());
         crate::store::free_space(&root).or_else(|_| crate::store::free_space(&self.kept.dir))
