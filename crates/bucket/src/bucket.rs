@@ -23,7 +23,8 @@ use crate::{Error, ErrorKind, StoredObject, without_bucket_in_endpoint};
 
 /// Lifetime of a signed URL. A transfer that has started may run longer.
 const SIGNATURE_SECONDS: u64 = 15 * 60;
-/// The store verifies the upload against this header. AWS requires it in buckets with Object Lock retention.
+/// Header with an upload's checksum, which the store verifies. AWS requires it in buckets with Object Lock
+/// retention.
 const CONTENT_MD5: &str = "content-md5";
 /// Size limit for one page of a listing. A page has up to 1,000 keys of up to 1,024 bytes each.
 const MAX_PAGE_BYTES: usize = 8 << 20;
@@ -38,7 +39,7 @@ pub struct Bucket(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     address: rusty_s3::Bucket,
-    /// Empty, or ends with a slash.
+    /// The prefix of every object key. It is either empty or ends with a slash.
     prefix: String,
     access_key: String,
     secret_key: Redacted,
@@ -126,8 +127,8 @@ impl Bucket {
         Err(Error::other(format!("the list of objects has more than {MAX_PAGES} pages")))
     }
 
-    /// Converts a 404 response to a listing into a real error, so that callers never mistake it for an empty
-    /// list.
+    /// Rewrites the error of a list request that failed with status 404, so that callers never mistake it for
+    /// an empty list.
     fn explain_list_error(&self, error: Error) -> Error {
         match error.kind {
             // The endpoint already includes a bucket, so the store has read our bucket name as an object key.

@@ -22,7 +22,7 @@ pub struct StoredObject {
     /// The last segment of the key.
     pub name: String,
     pub bytes: u64,
-    /// In Unix milliseconds.
+    /// The time of the last modification, in Unix milliseconds.
     pub modified_at: Option<Millis>,
 }
 
@@ -48,7 +48,7 @@ impl ObjectStore {
         }
     }
 
-    /// Returns `None` if there is no such object, and fails if it has more than `max_bytes`.
+    /// Reads an object. Returns `None` if it does not exist, and fails if it is larger than `max_bytes`.
     pub async fn get(&self, key: &str, max_bytes: usize) -> Result<Option<Vec<u8>>, Error> {
         match &self.target {
             BackupTarget::Directory { path } => {

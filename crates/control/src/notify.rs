@@ -210,7 +210,8 @@ fn next_notification<'a>(state: &'a ClusterState, channel: &Channel) -> Option<(
 
 /// Delivery of one notification to one channel.
 struct DeliveryJob {
-    /// `None` for a notification that bypasses the log.
+    /// Access to the cluster state and clock. `None` if the notification is sent directly, without being
+    /// recorded in the replicated log.
     ledger: Option<Arc<dyn Ledger>>,
     seal: Seal,
     channel: Channel,

@@ -35,7 +35,8 @@ enum NextStep {
 /// Runs the planner, and upgrades the log format.
 pub struct Scheduler {
     ledger: Arc<dyn Ledger>,
-    /// A newer log format that all nodes support, and when this leader first saw that.
+    /// The pending upgrade: a newer log format that all nodes support, and the time at which this leader
+    /// first noticed that they do.
     upgradable_since: Option<(u16, Instant)>,
     planner: Planner,
     is_leader: bool,

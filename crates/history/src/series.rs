@@ -137,7 +137,8 @@ impl Values {
         (Self(columns.into()), Self(rest.into()))
     }
 
-    /// Reads the values of [`Series::Unanswered`].
+    /// Converts the values of a [`Series::Unanswered`] to `Traffic`. The counters that belong to
+    /// [`Series::Environment`] are zero in the result.
     pub(crate) fn to_unanswered_traffic(&self) -> Traffic {
         Traffic::from_columns(&[&[0; ENVIRONMENT_WIDTH], &*self.0].concat())
     }

@@ -61,7 +61,7 @@ pub enum TempFile<'a> {
     Fixed,
 }
 
-/// What is synced to disk before a write returns.
+/// Selects what a write syncs to disk before it returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// Syncs nothing. A power failure may leave the file incomplete.
@@ -111,7 +111,8 @@ impl AtomicWrite<'_> {
                 Builder::new().prefix(&temp_name).rand_bytes(0).tempfile_in(dir)?
             }
         };
-        // Change the mode only if needed, because some network shares refuse it. The file starts with 0600.
+        // Skip `chmod` for `OwnerOnly`, because the file is created with mode 0600 and some network shares
+        // reject `chmod`.
         if self.mode != FileMode::OwnerOnly {
             self.mode.apply(temp_file.as_file())?;
         }

@@ -1,8 +1,9 @@
 //! Names the recovery files that a cluster stores next to its backups: Debian packages of Temps, and one
 //! empty marker file (a key notice) for each recovery key.
 //!
-//! Each name ends in a MAC, so a list of the directory shows which files the cluster wrote. The MAC's key is in every
-//! backup. See docs/design/recovery.md.
+//! Each name ends in a message authentication code (MAC), so listing the directory is enough to tell which
+//! files the cluster wrote. Every backup contains the key that verifies the MACs. See
+//! docs/design/recovery.md.
 
 use std::fmt;
 
@@ -50,8 +51,8 @@ impl RecoveryFiles {
         format!("recovery/{}/", hex::encode(&self.seal.derive("the directory for recoveries, format 1")[..6]))
     }
 
-    /// Returns the file name for a package. The MAC also covers the verifier. So an attacker who has stolen
-    /// the CA key can no longer forge names once the recovery key is replaced.
+    /// Returns the file name for a package. The MAC also covers the recovery key's verifier, so that
+    /// replacing the recovery key stops an attacker with a stolen CA key from forging names.
     #[must_use]
     pub fn package(&self, PackageName { version, architecture, checksum }: &PackageName) -> String {
         let stem = format!("temps_{version}_{architecture}_{checksum}");

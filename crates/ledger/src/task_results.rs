@@ -18,8 +18,8 @@ use crate::wall_clock;
 /// `MIN_DURATION`.
 const MIN_ROUNDS: u32 = 3;
 const MIN_DURATION: Duration = Duration::from_secs(60);
-/// Minimum interval between updates of a failure's reason. A reason that contains a time or a random name
-/// changes constantly, and each update is a log entry.
+/// Minimum interval between updates of a failure's reason. Each update adds an entry to the replicated log,
+/// so a reason that contains a time or a random name would otherwise flood the log.
 const REASON_UPDATE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_FAILURES: usize = 64;
 const MAX_REASON_BYTES: usize = 1_000;
@@ -34,7 +34,8 @@ pub struct TaskResults(Mutex<BTreeMap<String, Streak>>);
 struct Streak {
     failure: FailingTask,
     reason_updated_at: Instant,
-    /// The start time and the number of the failed rounds that count towards `MIN_DURATION` and `MIN_ROUNDS`.
+    /// The time of the first counted failure, and the number of failed rounds so far. They are compared with
+    /// `MIN_DURATION` and `MIN_ROUNDS`.
     counted: Option<(Instant, u32)>,
     is_persistent: bool,
 }

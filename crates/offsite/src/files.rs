@@ -25,14 +25,14 @@ use tokio_util::io::StreamReader;
 /// The size of a part. Most image chunks fit into one. It is part of the stored format, and must not change.
 const PART_BYTES: u64 = 1 << 20;
 const MAX_OBJECT_BYTES: usize = 2 << 20;
-/// The time limit for moving one part.
+/// Timeout for uploading or downloading one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug)]
 pub struct EncryptedFiles {
     objects: ObjectStore,
     seal: Seal,
-    /// Ends with a slash.
+    /// The files' directory within the destination, with a trailing slash.
     dir: String,
 }
 
@@ -43,7 +43,8 @@ pub fn is_lost(error: &io::Error) -> bool {
 }
 
 impl EncryptedFiles {
-    /// Opens a cluster's bundles, manifests and chunks. Each file is named by its digest.
+    /// Opens the directory that holds a cluster's images: bundles, manifests and chunks. Each file is
+    /// identified by its digest.
     #[must_use]
     pub fn images(target: &BackupTarget, seal: &Seal) -> Self {
         let dir = format!("images/{}/", hex::encode(&seal.derive("the directory of images, format 1")[..6]));

@@ -44,7 +44,8 @@ struct Attempt {
     /// The time of the cluster's backup that preceded the attempt.
     backup_taken_at: Millis,
     check_at: Instant,
-    /// Whether the upload was denied to a write-only access key. If so, it is not retried before `check_at`.
+    /// Whether the destination denied an upload that used a write-only access key. Such an upload is not
+    /// retried before `check_at`.
     is_unconfirmed: bool,
     outcome: Result<SavedPackage, String>,
 }
@@ -91,8 +92,8 @@ impl PackageSaver {
             package: package.clone(),
         };
         let result = upload.run(installed::pack(&self.work_dir)).await;
-        // Warn only about real failures. If Temps was not installed from a package, that is the operator's
-        // choice.
+        // Warn only if the upload really failed. In particular, do not warn if Temps was not installed from a
+        // package, because that is the operator's choice.
         let failure = result.as_ref().err().filter(|error| matches!(error, UploadError::Failed(_)));
         let warning = failure.map(|error| failure_reason(&format!("{} failed: {error}", task_name(name))));
         self.ledger.tasks().record_warning(&task_name(name), warning.as_deref());

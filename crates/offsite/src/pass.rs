@@ -32,7 +32,8 @@ impl Pass {
         Ok(Self { objects: objects.collect(), files, images: BTreeMap::new() })
     }
 
-    /// Reads an image's manifest from the destination, and checks that all its chunks are listed.
+    /// Returns whether the destination has the whole image: its manifest, and every chunk that the manifest
+    /// names.
     pub(crate) async fn is_complete(&mut self, artifact: &Artifact) -> io::Result<bool> {
         let mut files = vec![(artifact.digest.clone(), artifact.bytes)];
         if artifact.kind != ArtifactKind::Bundle {

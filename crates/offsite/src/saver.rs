@@ -128,7 +128,8 @@ impl DestinationTask {
         let mut check_at = Instant::now();
         let mut check_request = 0;
         let mut failures: u32 = 0;
-        // The index of the last state in which no image was missing.
+        // The log index at which the destination last had every image. The search for missing images is
+        // skipped until the index changes.
         let mut complete_at = None;
         loop {
             sleep(POLL_INTERVAL).await;
@@ -190,7 +191,8 @@ impl DestinationTask {
         let (tasks, task) = (self.sources.ledger.tasks(), self.deletion_task());
         match deletion {
             Ok(()) => tasks.clear(&task),
-            // Do not report this too, because the failed upload is already reported.
+            // Do not report the failed deletion if the upload failed too, because the upload's failure is
+            // already reported.
             Err(_) if result.is_err() => {}
             // Warn after the first failure, because the next attempt may be a day away.
             Err(error) => tasks.record_warning(&task, Some(&format!("{task} failed: {error}"))),
@@ -234,8 +236,9 @@ impl DestinationTask {
     async fn delete_unused(&self, pass: &Pass) -> io::Result<()> {
         let state = self.sources.ledger.state();
         let Some(own) = self.destination(&state) else { return Ok(()) };
-        // Delete nothing if a needed image is not recorded as saved and no node has it. The destination may
-        // hold the only copy, if it was removed from the cluster and added again.
+        // Delete nothing if the destination may hold the only copy of a needed image: no node has the image,
+        // and it is not recorded as saved. The record can be missing because the destination was removed from
+        // the cluster and added again.
         let is_at_risk = |image: &&Artifact| {
             !own.images.saved.contains_key(&image.digest) && holders(&state, image).is_empty()
         };

@@ -10,11 +10,12 @@ use temps_identity::seal::Seal;
 
 use crate::files::{EncryptedFiles, collect, is_lost, stream_of};
 
-/// Describes the newest copy for one CPU architecture.
+/// Describes the most recently saved copy of restic's image for one CPU architecture.
 #[derive(Serialize, Deserialize)]
 struct Index {
     image: ToolImage,
-    /// The file with the engine's archive. Its name is random, because two nodes may save the image at once.
+    /// The name of the file that holds the exported image. It is random, because two nodes may save the image
+    /// at once.
     archive: String,
     bytes: u64,
 }
@@ -65,8 +66,8 @@ pub async fn load(images: &ImageManager, target: &BackupTarget, seal: &Seal) -> 
     find(images, &index).await
 }
 
-/// Looks up the loaded image by its reference, and falls back to its ID. Neither is enough alone: an image
-/// archive loses references by digest, and different container engines can assign different IDs.
+/// Looks up the loaded image by its reference, and falls back to its ID. Both are needed: a reference of the
+/// form `name@digest` is lost when an image is exported, and the ID can differ between container engines.
 async fn find(images: &ImageManager, index: &Index) -> io::Result<String> {
     match images.find(&index.image.reference, false).await {
         Ok(image) => Ok(image.id),

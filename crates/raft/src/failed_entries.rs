@@ -27,7 +27,8 @@ pub struct FailedEntry {
     pub index: Index,
     /// A message for operators: what happened, and what to do.
     pub explanation: String,
-    /// `false` if the server has already stopped at this entry before.
+    /// Whether this is the node's first failure to apply this entry. `false` if an earlier run of the server
+    /// stopped at the same entry.
     pub is_new: bool,
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Recipient {
     pub(crate) store: u64,
     /// Supplies the cluster time that is attached to each message.
     pub(crate) clock: Arc<Clock>,
-    /// See [`Envelope::skipped`].
+    /// The log entries that this node skips. Each message lists them in [`Envelope::skipped`].
     pub(crate) skipped: BTreeSet<Index>,
     pub(crate) response_timeout: Duration,
 }

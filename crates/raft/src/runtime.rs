@@ -1,14 +1,15 @@
 //! Tokio as openraft's runtime, with longer timeouts for responses.
 //!
-//! openraft discards a vote that takes longer than the shortest election timeout, so a host with a slow disk
-//! would never finish an election. The effective timeouts are set in [`crate::network`].
+//! Without the longer timeouts, a host with a slow disk would never finish an election, because openraft
+//! discards a vote that takes longer than the shortest election timeout. The effective timeouts are set in
+//! [`crate::network`].
 
 use std::future::Future;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 
-/// A response may take this many times as long as openraft expects.
+/// The factor by which openraft's response timeouts are multiplied.
 pub(crate) const PATIENCE: u32 = 16;
 
 #[derive(Debug)]

@@ -35,7 +35,8 @@ impl AppliedState {
         Self { failed_entries, state: Mutex::default(), changes: watch::Sender::new(0) }
     }
 
-    /// See [`FailedEntries::agree_with`].
+    /// Checks that the sender of a message skips the same log entries as this node. See
+    /// [`FailedEntries::agree_with`].
     pub(crate) fn agree_on_skips(&self, theirs: &BTreeSet<Index>) -> Result<(), String> {
         // Handle the usual case without the state's lock, so that heartbeats do not wait for it.
         if self.failed_entries.skipped() == *theirs {

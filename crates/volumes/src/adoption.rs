@@ -19,7 +19,7 @@ pub(crate) async fn run_stage(
         *session = None;
         fill_volume(stage, adoption).await?;
     }
-    // Mark this volume as removed, so that the move copies only the others.
+    // Mark the volume that receives the kept data as removed, so that the move copies only the other volumes.
     let mut set = stage.set.clone();
     set.volumes.retain(|volume| volume.name != adoption.name);
     set.deletions.insert((

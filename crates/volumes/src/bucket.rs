@@ -17,9 +17,9 @@ use crate::repository::{ListedFile, Resource, list_response, parse_path};
 #[derive(Clone)]
 pub(crate) struct BucketRepository {
     pub(crate) client: Bucket,
-    /// Relative to the destination.
+    /// The repository's directory, relative to the destination.
     pub(crate) dir: String,
-    /// Holds files while they are uploaded.
+    /// The local directory in which files are buffered during their upload.
     pub(crate) spool_dir: PathBuf,
 }
 

@@ -73,11 +73,12 @@ async fn resume_leftovers(node: &VolumeNode, engine: &VolumeEngine) {
     }
 }
 
-/// Sends the sizes with the wall-clock time at which their measurement began.
+/// Measures this node's volumes periodically. Sends each result to `sizes`, with the wall-clock time at which
+/// the measurement began.
 async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<(Millis, Sizes)>) {
     engine.images.wait_until_repaired().await;
-    // Cache the revision of the records at which every kept volume last had a size, so that unchanged records
-    // are not read again.
+    // Avoid rereading the records of kept volumes. Once every record has a size, `measured_revision` stores
+    // their revision, and they are read again only after it changes.
     let records = engine.runtime.kept_records();
     let mut measured_revision = None;
     let mut has_volumes = |state: &ClusterState| {
@@ -131,7 +132,8 @@ async fn report_volumes(node: &VolumeNode, state: &ClusterState, sizes: &Sizes) 
     Ok(())
 }
 
-/// Checks the volumes that [`report_volumes`] leaves out: replaced ones, and those of removed environments.
+/// Reports whether this node's old volumes are missing. A volume is old if it was replaced, or if its
+/// environment was removed. [`report_volumes`] covers the other volumes.
 async fn report_old_volumes(node: &VolumeNode, state: &ClusterState) -> Result {
     let is_old = |(set, volume): &(&VolumeSet, &Volume)| {
         volume.node == node.ledger.node()

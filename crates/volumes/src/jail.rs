@@ -4,8 +4,8 @@
 //! directory with a link, and restic would read whatever the link points to. So the jail contains only
 //! `/volumes`, and a randomly named directory for restic's binary, cache and socket.
 //!
-//! A link cannot reveal that name, because restic never lists the jail's root: it does not follow a link at
-//! the end of a path, and no directory has an entry for the root.
+//! An application cannot use a link to discover the random name, because restic never lists the jail's root.
+//! restic does not follow a link at the end of a path, and the root is not a child of any directory.
 
 /// The jail's path in the container.
 pub(crate) const ROOT: &str = "/jail";

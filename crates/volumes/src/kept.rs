@@ -1,8 +1,8 @@
 //! Reports this node's kept volumes, which hold the data of removed containers. Deletes them when they expire
 //! or exceed the disk budget.
 //!
-//! The node's local records are authoritative, so data is kept even while the cluster has an older log
-//! format.
+//! The node's local records are authoritative, so this works even while the cluster's log format is too old
+//! to list kept volumes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -107,7 +107,7 @@ async fn update(
         record.bytes = record
             .bytes
             .or(sizes.get(&record.engine_name).copied().filter(|_| measured_at >= record.removed_at));
-        // Continue after a failed write, so that a full disk does not prevent the deletions.
+        // Continue after a failed write, so that kept volumes can still be deleted when the disk is full.
         if *record != previous
             && let Err(error) = engine.runtime.kept_records().write(record)
         {

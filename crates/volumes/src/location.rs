@@ -134,8 +134,8 @@ pub(crate) async fn list(node: &VolumeNode, place: &BackupPlace) -> Result<Vec<(
             target @ BackupTarget::Bucket { .. } => {
                 let client = Bucket::new(target)?;
                 let names = match client.list_dirs(&cluster_dir(node)).await {
-                    // A bucket without volume backups may have a write-only key, which is not allowed to list
-                    // objects.
+                    // Treat a denied listing as empty if the bucket has no known volume backups. Its access
+                    // key may be write-only, and so unable to list objects.
                     Err(error) if error.kind == temps_bucket::ErrorKind::Denied && !has_backups => Vec::new(),
                     result => result?,
                 };

@@ -46,8 +46,8 @@ pub(crate) enum Mode {
     Forward,
     /// Confirms an upload only after reading it back, so that restic never relies on a corrupted file.
     ReadBack,
-    /// Defers reading uploads back, which keeps the application's pause short. See
-    /// [`Relay::take_unread_files`].
+    /// Confirms an upload at once, and leaves its verification for later, so that the application is paused
+    /// only briefly. See [`Relay::take_unread_files`].
     ReadLater,
     /// Discards changes to locks and to the index, so that deleting works on full storage. Normally restic
     /// writes a lock and a new index before it deletes anything. The stored index still lists the deleted

@@ -79,7 +79,7 @@ pub(crate) fn is_id(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Accepts only paths inside a repository.
+/// Parses a request path. Returns `None` unless the path is inside a repository.
 pub(crate) fn parse_path(path: &str) -> Option<Resource<'_>> {
     match path.split_once('/') {
         None if path.is_empty() => Some(Resource::Repository),

@@ -27,8 +27,8 @@ pub(crate) const REPAIRED_TAG: &str = "repaired";
 const NO_REPOSITORY_CODE: i64 = 10;
 /// restic would try to reach a repository for 15 minutes.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// A long timeout, because restic sees no progress while the relay uploads a file to a bucket. It is enough
-/// for an uplink of 1 Mbit/s.
+/// Makes restic wait 15 minutes before it considers a request stuck, because restic sees no progress while
+/// the relay uploads a file to a bucket. That is enough for an uplink of 1 Mbit/s.
 const REQUEST_TIMEOUT: &str = "--stuck-request-timeout=15m";
 const MAX_MESSAGE_CHARS: usize = 400;
 const ID_DIGITS: usize = 8;

@@ -11,11 +11,13 @@ use crate::relay::Mode;
 use crate::restic::{Access, Listed, REPAIRED_TAG, Restic, VERIFIED_TAG};
 use crate::stages::Stage;
 
-/// Always keeps a backup for each day of the last week, so that a change of `[backup]` cannot erase them.
+/// The minimum retention: one backup for each day of the last week. It applies regardless of `[backup]`, so
+/// that a configuration change cannot delete the recent backups.
 const MIN_RETENTION: &str = "--keep-within-daily=7d";
 const PROBLEM: &str = "cannot delete old backups";
 const DELETE_UNUSED_PACKS: [&str; 2] = ["prune", "--max-repack-size=0"];
-/// Limits repacking after a failed backup, because rewriting a partly used pack needs free space first.
+/// The prune command used after a failed backup. It rewrites at most 256 MiB of partly used packs, because
+/// rewriting temporarily needs extra space.
 const REWRITE_SOME_PACKS: [&str; 2] = ["prune", "--max-repack-size=256M"];
 
 pub(crate) async fn after_success(stage: &Stage<'_>, restic: &Restic) -> Result {
@@ -56,9 +58,9 @@ pub(crate) async fn after_failure(stage: &Stage<'_>) -> Result {
 /// Applies the retention policy without taking a new backup. Deletes before it writes anything, so it works
 /// on full storage.
 ///
-/// Takes `restic` by value, so that an error closes its relay. After an error, a restic command may still be
-/// running whose new index the relay has discarded. If the relay then changed modes, that command would
-/// delete the only stored index.
+/// Takes `restic` by value, so that an error closes its relay and the caller cannot reuse it. After an error,
+/// a restic command may still be running whose new index the relay has discarded. If the relay then left
+/// `DeleteOnly` mode, that command would delete the old index, which is the only one stored.
 pub(crate) async fn free_space(stage: &Stage<'_>, restic: Restic) -> Result<Restic> {
     restic.relay().set_mode(Mode::DeleteOnly);
     delete_unneeded(stage, &restic).await?;
@@ -75,7 +77,8 @@ async fn delete_unneeded(stage: &Stage<'_>, restic: &Restic) -> Result {
     // Prune before expiring backups. Pruning fails if any backup lacks data, so an intact backup never
     // expires in favor of a damaged one.
     restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await?;
-    // Stop here with an older log format, because the state would keep listing the deleted backups.
+    // Do not expire backups if the log format is too old to record that, because the state would keep listing
+    // the deleted backups.
     if !stage.state.format().prunes_without_backup() {
         return Ok(());
     }

@@ -15,7 +15,8 @@ use tracing::debug;
 
 use crate::{VolumeEngine, VolumeNode};
 
-/// This is short so that an image's `VOLUME` paths are reported before even a quick deployment ends.
+/// Minimum interval between checks for new instances. It is short, so that an image's `VOLUME` paths are
+/// reported before even a quick deployment ends.
 const MIN_INSPECT_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between scans of an instance starts at `FIRST_SCAN_DELAY`, and doubles up to

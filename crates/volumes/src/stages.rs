@@ -12,9 +12,9 @@ use crate::restic::{Access, Listed, Restic};
 use crate::{Result, VolumeEngine, VolumeNode, backup, engine_error, passes};
 
 const MINUTE: Millis = 60_000;
-/// Time limits for the stages. A stage that copies data gets extra time in proportion to the data's size,
-/// based on the slowest expected transfer rate. The rate is higher, and so the limit tighter, while the
-/// application is stopped.
+/// Time limits for the stages. A stage that copies data also gets the time that the copy would take at the
+/// slowest acceptable transfer rate. While the application is stopped, a higher rate is required, to limit
+/// the downtime.
 const MAX_COPYING: Millis = 120 * MINUTE;
 const SLOWEST_BYTES_PER_MS: u64 = 200;
 const MAX_STOPPED: Millis = 5 * MINUTE;

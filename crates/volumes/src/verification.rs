@@ -26,7 +26,7 @@ const SMALL_REPOSITORY_BYTES: u64 = 32 << 20;
 const CONCURRENT_READS: usize = 4;
 const READ_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const RETRY_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-/// This is enough for the packs of about 10 TB.
+/// Maximum size of the response that lists a repository's packs. It is enough for about 10 TB of backups.
 const MAX_LIST_BYTES: usize = 64 << 20;
 const MAX_ERROR_BYTES: usize = 4_096;
 const PROBLEM: &str = "the backups cannot be checked";
@@ -52,8 +52,8 @@ fn select_packs(packs: &[ListedFile], since: Millis, now: Millis) -> Vec<String>
     due.map(|pack| format!("data/{}", pack.name)).collect()
 }
 
-/// Verifies a backup. Reads the new files that the relay has not read back yet, and some of `old_packs`, and
-/// checks the repository's structure. Reads everything only if that fails.
+/// Verifies a backup. Checks the repository's structure, and the checksums of the new files that the relay
+/// has not verified yet and of some `old_packs`. Downloads all the data only if those checks fail.
 pub(crate) async fn verify(restic: &Restic, snapshot: &Snapshot, old_packs: &[ListedFile]) -> Result {
     let last_backup = restic.snapshots().await?.into_iter().find(Listed::is_backup);
     let mut files = restic.relay().take_unread_files();

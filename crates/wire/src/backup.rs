@@ -82,7 +82,8 @@ struct PayloadRef<'a> {
     state: &'a ClusterState,
 }
 
-/// Decoded first, because the rest may be in a newer format. Later versions must keep these fields.
+/// The fields that are decoded first, because the rest of the backup may be in a newer format. Later versions
+/// must keep these fields.
 #[derive(Deserialize)]
 struct StoredHeader {
     version: u16,

@@ -9,7 +9,7 @@ use crate::proto::{Condition, StatusResponse};
 use crate::states::{NodeState, Standing};
 
 impl Condition {
-    /// Returns `None` for an unknown kind.
+    /// Parses the `kind` field. Returns `None` for a kind that this version does not know.
     #[must_use]
     pub fn kind(&self) -> Option<ProblemKind> {
         ProblemKind::from_name(&self.kind)

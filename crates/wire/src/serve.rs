@@ -49,7 +49,7 @@ pub struct Endpoint {
     pub has_credentials: Arc<dyn Fn(&HeaderMap) -> bool + Send + Sync>,
 }
 
-/// For routes that are open to every client.
+/// Creates an endpoint whose routes need no authentication.
 impl From<Routes> for Endpoint {
     fn from(routes: Routes) -> Self {
         Self { routes, has_credentials: Arc::new(|_| true) }
@@ -256,8 +256,9 @@ async fn serve_connection(
     let service_budget = Arc::clone(budget);
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         let budget = Arc::clone(&service_budget);
-        // Lift the limits here, before the next request is read. Otherwise an authenticated client's burst
-        // would exceed the budget.
+        // Lift the limits for anonymous connections as soon as a request has valid credentials. If this
+        // happened after the next request was read, a burst of authenticated requests could exceed those
+        // limits.
         if peer.0.is_none() && !budget.has_client() && (endpoint.has_credentials)(request.headers()) {
             budget.admit_client();
         }

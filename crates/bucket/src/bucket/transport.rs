@@ -1,5 +1,5 @@
-//! Sends requests to a store, and retries them. Redirects are not followed. Any address is allowed, because only admins
-//! set an endpoint, and it is often on the local network.
+//! Sends requests to a store, and retries them. Redirects are not followed. Private IP addresses are allowed,
+//! because only admins can set an endpoint, and stores are often on the local network.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -56,7 +56,7 @@ impl HttpClient {
         Ok(Self(Client::builder(TokioExecutor::new()).build(HttpsConnector::from((tcp, tls)))))
     }
 
-    /// Makes one attempt. Only a status of 2xx is a success.
+    /// Sends a request once, without retries. Any status other than 2xx is an error.
     pub(super) async fn send(
         &self,
         request: request::Builder,

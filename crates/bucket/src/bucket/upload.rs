@@ -1,4 +1,4 @@
-//! The content of an upload, which each attempt reads again from its start.
+//! The body of an upload. It can be read repeatedly, so that a failed request can be retried.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::Arc;

@@ -85,8 +85,8 @@ pub struct Verdict {
     pub environment: Option<String>,
     /// Whether a rule left the commit out. Any other commit that is not deployed was refused.
     pub is_skipped: bool,
-    /// Warnings about what the application requires but lacks, and about defaults from version 0.7 that the
-    /// deployment still relies on.
+    /// Warnings for the user: the application has an unmet requirement, or the deployment still relies on a
+    /// default from version 0.7.
     pub warnings: Vec<String>,
 }
 

@@ -18,15 +18,16 @@ pub(super) struct Upload {
     pub(super) files: RecoveryFiles,
     pub(super) key_set_at: Millis,
     pub(super) package: SavedPackage,
-    /// Whether to read the package back, or to send it again if the destination is write-only.
+    /// Whether the stored package must be verified by downloading it. In a write-only destination, the
+    /// package is uploaded again instead.
     pub(super) is_check_due: bool,
 }
 
 #[derive(Debug)]
 pub(super) enum UploadError {
     NotPackaged,
-    /// The upload was denied to a write-only access key. The package may already exist, because some such
-    /// keys cannot overwrite objects.
+    /// The destination denied an upload that used a write-only access key. The package may already exist,
+    /// because some write-only keys cannot overwrite objects.
     Unconfirmed,
     Failed(String),
 }
@@ -61,8 +62,8 @@ impl Upload {
         if is_write_only && !self.is_check_due {
             return Ok(());
         }
-        // If a write-only access key is denied, assume that the notice already exists. Some such keys cannot
-        // overwrite objects.
+        // Ignore a denied upload if the access key is write-only. Some write-only keys cannot overwrite
+        // objects, so assume that the key notice already exists.
         let notice = self.files.key_notice(self.key_set_at);
         if !objects.iter().any(|object| object.name == notice) {
             match self.put(&notice, Bytes::new()).await {

@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 
 /// The scrypt cost is low, because Temps's passwords have 256 random bits and need no stretching.
 const COST: Cost = Cost { n: 128, r: 8, p: 1 };
-/// Limits on the scrypt cost of a key file. restic itself chooses at most 60 MiB, and as many passes as take
-/// half a second.
+/// Maximum scrypt cost accepted in a key file: memory, and number of passes. restic's own key files use at
+/// most 60 MiB, and as many passes as can be computed in half a second.
 const MAX_MEMORY_BYTES: u128 = 64 << 20;
 const MAX_PASSES: u32 = 64;
 
@@ -26,7 +26,7 @@ pub(super) struct MasterKey(Vec<u8>);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct KeyFile {
     created: String,
-    /// Stored in plain text, and not authenticated.
+    /// A label for the key. It is neither encrypted nor authenticated.
     pub(super) username: String,
     hostname: String,
     kdf: String,
@@ -76,7 +76,7 @@ impl MasterKey {
 }
 
 impl KeyFile {
-    /// Returns `None` if the password is wrong or the file is damaged.
+    /// Decrypts the master key. Returns `None` if the password is wrong or the file is damaged.
     pub(super) async fn open(&self, password: String) -> Option<MasterKey> {
         // Decrypt one file at a time, because the scrypt parameters that restic chooses need tens of
         // megabytes.

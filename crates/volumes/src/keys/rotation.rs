@@ -1,5 +1,5 @@
-//! Applies a new password to the repositories. Each node updates its own, and the leader updates those in the
-//! destinations.
+//! Applies a new password to the restic repositories. Each node updates the repositories on its own disk, and
+//! the leader updates those in the backup destinations.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tracing::warn;
 use super::StoredKeys;
 use crate::{Result, VolumeNode, location};
 
-/// The delay of the first retry. It doubles with each one.
+/// Delay before the first retry. It doubles with each further retry.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);

@@ -72,7 +72,7 @@ impl StoredKeys {
         Ok(())
     }
 
-    /// Returns `None` if the repository has no keys yet.
+    /// Returns the repository's master key, or `None` if the repository has no key files yet.
     pub(super) async fn master_key(&self) -> KeyResult<Option<MasterKey>> {
         let names = self.list().await?;
         if names.is_empty() {

@@ -12,7 +12,8 @@ use crate::repository::{ListedFile, list_response};
 pub(crate) struct TemporaryKey {
     pub(crate) password: String,
     stored: StoredKeys,
-    /// `None` until the repository's master key is known.
+    /// The key file served to restic: the master key, encrypted with `password`. `None` until the master key
+    /// is known.
     file: Mutex<Option<Vec<u8>>>,
 }
 
@@ -21,8 +22,8 @@ impl TemporaryKey {
         Self { password: hex::encode(rand::random::<[u8; 32]>()), stored, file: Mutex::default() }
     }
 
-    /// Handles a request for `keys/NAME`. restic can neither read nor change the stored keys, except that `restic init`
-    /// provides the master key of a new repository.
+    /// Handles a request for `keys/NAME`. restic can neither read nor change the stored keys. The only upload
+    /// that is stored comes from `restic init`, and provides the master key of a new repository.
     pub(crate) async fn respond(&self, name: &str, request: Request<Body>) -> KeyResult<Response> {
         let (head, body) = request.into_parts();
         let mut file = self.file.lock().await;

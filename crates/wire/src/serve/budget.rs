@@ -23,17 +23,19 @@ use super::{MAX_CLIENT_CONNECTIONS, MAX_REQUEST_HEAD_BYTES};
 /// Maximum number of bytes that are read ahead of what the handlers have consumed. The largest request head must
 /// fit.
 const READ_AHEAD: isize = (MAX_REQUEST_HEAD_BYTES + FRAME_BYTES).cast_signed();
-/// Overhead that each DATA or HEADERS frame counts towards [`READ_AHEAD`], for its entry in h2's queue.
+/// Extra bytes charged against [`READ_AHEAD`] for each DATA or HEADERS frame. They account for the frame's
+/// entry in h2's queue.
 const FRAME_BYTES: usize = 256;
 /// Sizes of the connection preface and of a frame's header (RFC 9113).
 const PREFACE_LEN: usize = 24;
 const FRAME_HEADER_LEN: usize = 9;
-/// How long reading may stay paused by the budget before the connection is closed.
+/// The connection is closed if reading stays paused this long because the read-ahead budget is used up.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum total size of the responses on an anonymous connection. They stay in memory if the client does not
 /// read them. At half of this limit, the server asks the client to reconnect.
 const MAX_RESPONSE_BYTES: usize = 128 * 1024;
-/// Overhead that each request counts towards [`MAX_RESPONSE_BYTES`], for its stream and for each header.
+/// Extra bytes charged against [`MAX_RESPONSE_BYTES`]: `STREAM_BYTES` for each request, and `HEADER_BYTES`
+/// for each of its headers.
 const STREAM_BYTES: usize = 2 * 1024;
 const HEADER_BYTES: usize = 64;
 
@@ -42,7 +44,8 @@ const HEADER_BYTES: usize = 64;
 pub struct ConnectionBudget {
     slot: Slot,
     client_permits: Arc<Semaphore>,
-    /// Set once the client has presented a token or a session.
+    /// This connection's permit from `client_permits`, set once the client has presented a token or a
+    /// session. Contains `None` if no permit was available.
     client_permit: OnceLock<Option<OwnedSemaphorePermit>>,
     is_metered: AtomicBool,
     readable_bytes: AtomicIsize,

@@ -1,8 +1,9 @@
 //! Keeps a connection usable after a response that did not need the request's body.
 //!
-//! If a body is dropped before it has arrived, hyper closes the connection, possibly without `Connection: close`. The
-//! client then loses the response, or the next request that it sends. Over HTTP/2, hyper resets only the stream, but
-//! curl 7.88 then loses the response too. That matters for anonymous requests, which are refused before their body.
+//! If a body is dropped before it has arrived, hyper closes the connection, possibly without
+//! `Connection: close`. The client then loses the response, or the next request that it sends. Over HTTP/2,
+//! hyper resets only the stream, but curl 7.88 then loses the response too. This affects anonymous requests,
+//! which are rejected before their body is read.
 
 use std::pin::Pin;
 use std::sync::Arc;

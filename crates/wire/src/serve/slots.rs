@@ -45,7 +45,8 @@ impl Slots {
         Self { max_per_address, max_total, holders: Arc::default() }
     }
 
-    /// Returns `None` if the address has reached its own limit.
+    /// Takes a slot, and evicts an older holder if all slots are taken. Returns `None` if `address` already
+    /// holds the maximum number of slots per address.
     #[must_use]
     pub fn take(&self, address: PeerAddress) -> Option<Slot> {
         let address = address.0.map(client_key);

@@ -14,7 +14,8 @@ pub fn package(destination: &BackupPlace) -> String {
     }
 }
 
-/// Returns `nothing`, `everything`, or an age such as `the last 5h`, which is rounded up.
+/// Describes how much data would be lost: `nothing`, `everything`, `unknown`, or a period such as
+/// `the last 5h`. The period is rounded up.
 #[must_use]
 pub fn describe_loss(loss: Option<&Loss>) -> String {
     let Some(loss) = loss else { return "unknown".to_owned() };

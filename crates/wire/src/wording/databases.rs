@@ -21,13 +21,14 @@ pub fn is_postgres(database: &Database) -> bool {
     engine(database) == DatabaseEngine::Postgres
 }
 
-/// Returns a text such as `Valkey cache`.
+/// Names the database's engine, and says if it is a cache. For example, `Valkey cache`.
 #[must_use]
 pub fn kind(database: &Database) -> String {
     format!("{}{}", engine(database).title(), if database.cache { " cache" } else { "" })
 }
 
-/// Returns a text such as `17 on debian:13-slim`, or `None` for a node before 0.17, which does not report it.
+/// Formats the database's major version and base image, such as `17 on debian:13-slim`. Returns `None` if the
+/// node is older than 0.17 and does not report them.
 #[must_use]
 pub fn platform(database: &Database) -> Option<String> {
     database.major_version.map(|major| format!("{major} on {}", database.base_image))
@@ -71,7 +72,8 @@ pub fn applications(database: &Database) -> String {
     names.join(", ")
 }
 
-/// Describes a link's route and privileges.
+/// Describes how a linked application connects to the database (directly or through the pool), and with which
+/// privileges.
 #[must_use]
 pub fn connection(link: &DatabaseLink) -> String {
     let route = match link.direct_variable.as_str() {
@@ -129,17 +131,17 @@ pub fn statement_time(micros: &u64) -> String {
 /// Parses `NAME=VALUE`.
 ///
 /// # Errors
-/// A message with an example.
+/// Fails if `text` has no `=`, or if the value is empty.
 pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     let pair = text.split_once('=').filter(|(_, value)| !value.is_empty());
     pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
         .ok_or_else(|| format!("{text:?} is not NAME=VALUE, such as work_mem=16MB"))
 }
 
-/// Returns the `settings` of a request.
+/// Merges `set` and `unset` into the `settings` field of a request. A setting to unset gets an empty value.
 ///
 /// # Errors
-/// A message about a name that occurs twice.
+/// Fails if a setting is named twice.
 pub fn setting_changes(
     set: Vec<(String, String)>,
     unset: Vec<String>,

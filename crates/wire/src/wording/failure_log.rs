@@ -56,7 +56,7 @@ impl LogExcerpt {
     }
 }
 
-/// Returns the last errors that do not repeat each other or a line in `shown`.
+/// Returns the most recent error lines. Omits duplicates, and lines that are already in `shown`.
 fn other_errors(lines: &[&LogLine], shown: &[String]) -> Vec<String> {
     // Compare without digits, because repeats of an error differ in their timestamps and durations.
     let without_digits = |line: &String| line.replace(|c: char| c.is_ascii_digit(), "");

@@ -114,7 +114,7 @@ pub fn origin(domain: &Domain) -> &str {
     }
 }
 
-/// Describes how many addresses a former domain of the cluster still serves.
+/// Describes how many default addresses are still served under a domain that the cluster used previously.
 #[must_use]
 pub fn former_domain(FormerDomain { name, addresses }: &FormerDomain) -> String {
     match addresses {

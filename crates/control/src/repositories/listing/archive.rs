@@ -60,8 +60,8 @@ impl Poller {
             outcome,
         };
         let mut notice = None;
-        // Skip new refs if they may actually be old: either they were ignored earlier because the repository
-        // had too many refs, or thousands have appeared at once.
+        // Do not deploy newly seen refs if they may be old. That is the case if they were ignored earlier
+        // because the repository had too many refs, or if thousands have appeared at once.
         let were_ignored = self.problems.contains_key(Repository::REFS_PROBLEM)
             || repository.failure.as_ref().is_some_and(|failure| failure.starts_with(frozen::TOO_MANY_REFS));
         if !were_ignored && skipped.len() <= Repository::MAX_REFS {
@@ -104,7 +104,8 @@ fn excess_records<'a>(repository: &Repository, refs: &[Ref<'a>]) -> Vec<Ref<'a>>
     recorded
 }
 
-/// Returns the command that archives `old` and forgets deleted refs, unless there is nothing to do.
+/// Builds the command that archives the refs in `old` and removes deleted refs from the archive. Returns
+/// `None` if there are no refs of either kind.
 fn archive(
     project: &str,
     repository: &Repository,
