@@ -144,7 +144,8 @@ impl InstanceLogs {
         if until == Until::Now {
             return failed_check.chain(output).boxed();
         }
-        // End the merged stream when the output ends. `None` marks that point.
+        // End the merged stream when the instance's output ends. A `None` item is appended to the output to
+        // mark its end.
         let output = output.map(Some).chain(stream::iter([None]));
         let merged = stream::select(output, self.failed_checks.new_lines(instance).map(Some));
         failed_check.chain(merged.scan((), |_, line| std::future::ready(line))).boxed()

@@ -233,8 +233,8 @@ impl DockerBuilder {
         resources::finish_limiter(limiter, result, log).await
     }
 
-    /// Runs the build. Retries it if the frontend is missing, if an optional pull fails, or if the disk
-    /// filled up and emptying the build cache has freed space.
+    /// Runs the build, and retries it in three cases: the frontend named by `# syntax=` cannot be fetched, an
+    /// optional pull of a base image fails, or the disk filled up and emptying the build cache freed space.
     async fn build_with_retries(
         &self,
         mut request: BuildRequest<'_>,

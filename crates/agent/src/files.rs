@@ -19,8 +19,9 @@ fn blocking_io<T>(f: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Atomically replaces a file. Readers never see partial content, even if this process crashes. The directory
-/// is not synced, because instances wait for these writes when they start and stop: see [`sync_dir`].
+/// Atomically replaces a file. Readers never see partial content, even if this process crashes. Does not sync
+/// the directory, because that would slow down starting and stopping instances. Call [`sync_dir`] if the
+/// change must survive a power loss.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let write = |durability| AtomicWrite { durability, ..AtomicWrite::default() }.write(path, bytes);
     // An empty file cannot be partially written, so it needs no sync.

@@ -6,7 +6,8 @@
 
 use std::ops::Range;
 
-/// Shorter lines of a secret are not masked, because text such as `1` or `}` occurs all over a log.
+/// Minimum length that a line of a secret must have to be masked. Shorter text, such as `1` or `}`, occurs
+/// all over a log.
 pub(crate) const MIN_PATTERN_BYTES: usize = 4;
 /// Any substring of a secret that is at least this long is masked. This also bounds the work per byte of
 /// output.

@@ -270,7 +270,8 @@ impl ReleaseMeter {
             Outcome::Answered | Outcome::Failed(Fault::Application) => (&shard.requests, true),
             Outcome::Failed(Fault::Refused | Fault::Reset) => (&shard.requests, false),
             Outcome::Cancelled | Outcome::Failed(Fault::Unanswered) => (&shard.aborted, true),
-            // Do not count these: the instance was being stopped, or never got the request.
+            // Do not count these faults against the release, because the instance was being stopped, or never
+            // got the request.
             Outcome::Failed(Fault::Interrupted | Fault::Shed | Fault::Overloaded) => return,
         };
         self.activity.increment(counter);
@@ -286,9 +287,9 @@ impl ReleaseMeter {
         }
     }
 
-    /// Records the fault of a request that was already counted. Server errors and unanswered requests are
-    /// also counted as excused if a single client keeps causing them, so that this client cannot fail the
-    /// release.
+    /// Records the fault of a request that was already counted. If a single client keeps causing server
+    /// errors or unanswered requests, those faults are also added to the `excused` counters. Excused faults
+    /// do not count against the release, so one client cannot make it fail.
     #[cold]
     fn record_fault(&self, worker: usize, fault: Fault, client: Option<IpAddr>) {
         let shard = &self.shards[worker];

@@ -18,11 +18,12 @@ use crate::outcome::Ending;
 /// A wait is still normal for a slow path if it exceeds the path's slowest successful response by at most
 /// this much.
 const SLOW_PATH_MARGIN: Duration = Duration::from_secs(5);
-/// How long an instance must go without any response before its waiting requests count against it.
+/// Minimum time without any response before an instance counts as unresponsive. From then on, its waiting
+/// requests count as failures.
 const MIN_SILENCE: Duration = Duration::from_secs(15);
 /// An instance that sends no response for longer than this counts as unresponsive, even if it has slow paths.
 const MAX_SILENCE: Duration = Duration::from_secs(65);
-/// How long slow paths are remembered. `MAX_PATHS` limits their number.
+/// How long a path is remembered as slow after its last slow response.
 const RETENTION: Duration = Duration::from_secs(15 * 60);
 const MAX_PATHS: usize = 256;
 

@@ -1,7 +1,7 @@
 //! Detects when one client causes nearly all failures of a release that works for other clients.
 //!
-//! A proxy in front of the edge is not mistaken for such a client. Its address has most of the failures, but
-//! also most of the successful responses.
+//! A proxy in front of the edge is not mistaken for such a client. Although its address has most of the
+//! failures, it also has most of the successes, and a client's own successes count against blaming it.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +10,18 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use temps_core::routing::clients::client_key;
 
-/// A client's failures always count against the release while its [`Record::lead`] is at most this value.
+/// Highest [`Record::lead`] at which a client's failures still always count against the release. Above this
+/// score, they may be blamed on the client instead.
 const TOLERATED_LEAD: u8 = 2;
 /// How many other clients must get successful responses before a client's failures are ignored. One or two
-/// are not enough, because they may be uptime monitors, while all real visitors share a proxy's address.
+/// are not enough: they could be uptime monitors, and the failing client could be a proxy that carries all
+/// real visitors.
 const MIN_WITNESSES: usize = 3;
-/// Caps `lead` and `others_served`, so that about this many new requests outweigh any history.
+/// Maximum of the scores `lead` and `others_served`. The cap lets about this many new requests reverse a
+/// score, however many requests built it up.
 const MAX_WEIGHT: u8 = 20;
-/// A client is forgotten this long after its last failure. Another client's success is remembered just as
-/// long.
+/// How long the suspected client is remembered after its last failure. Successes of other clients expire
+/// after the same time.
 const RETENTION: Duration = Duration::from_secs(30);
 
 /// Tracks the client that has recently caused the most failures of one kind at one release.

@@ -21,7 +21,7 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many times to prune the cache, one second apart. Once is not enough, because the engine releases a
 /// cancelled step's files with a delay.
 const RECLAIM_ATTEMPTS: u32 = 5;
-/// Instructions that run no program.
+/// Dockerfile instructions that run no program during the build.
 const PASSIVE_INSTRUCTIONS: [&str; 9] =
     ["CMD", "COPY", "ENTRYPOINT", "ENV", "EXPOSE", "LABEL", "USER", "VOLUME", "WORKDIR"];
 
@@ -144,7 +144,8 @@ fn warn_about_limits(reason: &str, log: &mut BuildLog) {
 /// `FROM scratch`, because a base image can have `ONBUILD` steps. It must have no comments, because a comment
 /// can select a custom frontend.
 fn only_copies_files(dockerfile: &str) -> bool {
-    // Exclude long Dockerfiles, because the caller may have read only their start.
+    // Return `false` for a long Dockerfile. The caller may have read only its start, and the unread part
+    // could run a program.
     dockerfile.len() < 4_096
         && dockerfile.strip_prefix("FROM scratch\n").is_some_and(|rest| {
             !rest.contains("--")

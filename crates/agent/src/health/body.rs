@@ -92,13 +92,14 @@ impl Body {
     }
 }
 
-/// Whether more than a fifth of the text is unprintable. The threshold lets Latin-1 count as text.
+/// Whether more than a fifth of the text is unprintable. Some unprintable characters are allowed, because
+/// accented letters in Latin-1 text are invalid UTF-8, and so count as unprintable.
 fn is_binary(text: &str) -> bool {
     let is_odd = |c: &char| *c == '\u{fffd}' || c.is_control() && !c.is_whitespace() && *c != '\u{1b}';
     text.chars().filter(is_odd).count() > text.chars().count() / 5
 }
 
-/// Keeps the lines that fit the limits. A final `…` marks that there is more.
+/// Returns as many of the first lines as fit the size limits. Adds `…` at the end if text was left out.
 fn first_lines(lines: impl Iterator<Item = String>, is_complete: bool) -> Vec<String> {
     let mut kept = Vec::new();
     let mut free_bytes = MAX_TEXT_BYTES;

@@ -1,8 +1,9 @@
 //! Stores the response to an instance's failed health check until the instance is healthy.
 //!
-//! The response is served as part of the instance's log, so reading it needs the same permission. It is
-//! stored separately for two reasons: the engine owns a container's log, and the last lines of a log are
-//! copied into the replicated state.
+//! The response is served as part of the instance's log, so only users who may read logs can see it. It is
+//! not written to the log itself, for two reasons. Only the engine can write a container's log. Also, the
+//! last lines of a log are copied into the replicated state, where a response that may contain secrets does
+//! not belong.
 
 use std::io;
 use std::path::PathBuf;

@@ -199,8 +199,8 @@ fn evaluate_response(response: &Response<Body>, expected_status: u16) -> CheckRe
 }
 
 /// Whether the response suggests that the port expects TLS. A TLS server responds to plain HTTP with status
-/// 400, and a body that is empty or mentions the protocol. Only then is a handshake worth trying, because a
-/// plain HTTP server would log an error for each one.
+/// 400, and a body that is empty or mentions the protocol. Try a TLS handshake only after such a response,
+/// because a plain HTTP server would log an error for each handshake.
 fn may_ask_for_tls(response: &Response<Body>) -> bool {
     if response.status() != StatusCode::BAD_REQUEST {
         return false;

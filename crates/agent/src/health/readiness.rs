@@ -69,7 +69,8 @@ impl ReadinessGate {
     }
 }
 
-/// Returns the state in which the checks of an instance resume: `Starting`, `Ready` or `Unready`.
+/// Returns the state from which to resume an instance's health checks. `Ready` and `Unready` are unchanged,
+/// and every other state becomes `Starting`.
 pub(super) fn resumed_state(observed: ObservedState) -> ObservedState {
     match observed {
         ObservedState::Ready | ObservedState::Unready => observed,

@@ -54,7 +54,7 @@ struct Limiter {
     seen_pids: BTreeSet<i32>,
     /// Bytes that all steps together may use.
     budget: u64,
-    /// The machine's count of OOM kills before the previous poll.
+    /// The machine's total number of OOM kills, as read by the previous poll.
     oom_kills: u64,
     report: Report,
 }
@@ -154,7 +154,8 @@ impl Report {
     }
 }
 
-/// Writes a cgroup's setting. The file is missing if the cgroup lacks the controller.
+/// Writes a cgroup setting. Fails if the setting's controller is not enabled for the cgroup, because the file
+/// does not exist then.
 fn write_setting(dir: &Path, name: &str, value: impl ToString) -> io::Result<()> {
     fs::OpenOptions::new().write(true).open(dir.join(name))?.write_all(value.to_string().as_bytes())
 }

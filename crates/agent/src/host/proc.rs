@@ -42,7 +42,7 @@ pub(crate) struct Stat {
     /// Whether the process is a zombie: it has exited but has not been reaped.
     pub(crate) is_zombie: bool,
     pub(crate) is_suspended: bool,
-    /// Bit masks of signals.
+    /// The signals that the process blocks, and those that it has a handler for. Bit 0 stands for signal 1.
     pub(crate) blocked_signals: u64,
     pub(crate) caught_signals: u64,
     pub(crate) parent_pid: i32,

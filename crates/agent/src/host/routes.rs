@@ -21,7 +21,7 @@ pub(crate) fn mtu_to(address: IpAddr) -> Option<u32> {
     let source: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((source, 0)).ok()?;
-    // Connecting a datagram socket only looks up its route.
+    // This sends no packet: connecting a UDP socket only makes the kernel look up the route.
     socket.connect((address, 9)).ok()?;
     match socket.local_addr().ok()?.ip() {
         IpAddr::V4(_) => sockopt::ip_mtu(&socket).ok(),

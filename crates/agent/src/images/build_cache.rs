@@ -16,16 +16,19 @@ use crate::store::DiskSpace;
 
 const GIB: u64 = 1 << 30;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The cache is trimmed at this interval, when a build begins or ends, and when the free space has dropped by
-/// `TRIM_STEP_BYTES`.
+/// Maximum interval between trims of the cache. The cache is also trimmed when a build begins or ends, and
+/// when the free space has dropped by `TRIM_STEP_BYTES`.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 const TRIM_STEP_BYTES: u64 = 64 << 20;
 /// The first pass removes entries that have been unused for this long. Each further pass halves the age.
 const MAX_AGE_SECONDS: u64 = 32 * RECENT_SECONDS;
-/// Entries used within this time count as recent, and are removed only at a lower free space threshold (see
-/// `free_target`). This lets a disk that is mostly filled with other data still keep a cache.
+/// Cache entries used within this time count as recent. The disk must be fuller before recent entries are
+/// removed than before older ones are (see `free_target`). A disk that is mostly filled with other data can
+/// therefore still keep a cache.
 const RECENT_SECONDS: u64 = 24 * 3_600;
-/// Extra space to free, because the cluster state can understate a node's free space by this much.
+/// Safety margin to free in addition to the space that deployments need. The free space recorded in the
+/// cluster state can be this much too low, so without the margin the node could still appear too full to
+/// deploy to.
 const REPORT_TOLERANCE_BYTES: u64 = 320 << 20;
 
 impl ImageManager {
@@ -68,7 +71,7 @@ impl ImageManager {
             let filters = HashMap::from([("until".to_owned(), vec![format!("{age}s")])]);
             let options = PruneBuildOptions { filters: Some(filters), ..PruneBuildOptions::default() };
             match self.prune_build_cache(options).await {
-                // An engine without BuildKit may lack this call.
+                // Ignore `NotFound`, because an engine without BuildKit may lack the prune endpoint.
                 Ok(0) | Err(EngineError::NotFound(_)) => {}
                 Ok(bytes) => tracing::info!(bytes, unused_seconds = age, "trimmed the build cache"),
                 Err(error) => return Err(error),

@@ -40,9 +40,9 @@ impl ImageManager {
 
     /// Runs the repair periodically. Never returns.
     ///
-    /// The first run happens as soon as the engine responds, so that it cannot remove an image that an
-    /// operator later loads under the name of an interrupted pull. Later runs sync the layers of cancelled
-    /// builds, so that a clean reboot needs no repair.
+    /// The first run happens as soon as the engine responds. If it were delayed, an operator might load an
+    /// image under the name of an interrupted pull, and the repair would remove that image. Later runs sync
+    /// the layers of cancelled builds to disk, so that a clean reboot needs no repair.
     pub(super) async fn keep_repaired(&self) {
         loop {
             match self.repair(FailedPulls::Skip).await {
@@ -117,7 +117,8 @@ impl ImageManager {
         self.remove_unused_layers(&import.layers).await
     }
 
-    /// Prunes the whole build cache, because a build also changes older entries, such as its cache mounts.
+    /// Undoes an interrupted build. Prunes the whole build cache, because the build may also have damaged
+    /// older entries, such as its cache mounts.
     async fn undo_build(&self) -> Result<(), EngineError> {
         ignore_refusal(self.remove_unnamed_images(None).await)?;
         self.prune_build_cache(PruneBuildOptions { all: Some(true), ..PruneBuildOptions::default() })
@@ -143,8 +144,8 @@ impl ImageManager {
         reference: String,
         patience: Duration,
     ) -> Result<Option<Pull>, EngineError> {
-        // Keep the image if the engine has one under this reference. Builds do not tag the images that they
-        // pull, so this image existed before the interrupted build.
+        // Do nothing if the engine has an image with this reference. That image must be older than the
+        // interrupted build, because builds do not tag the images that they pull.
         if self.inspect(&reference).await?.is_some() {
             return Ok(None);
         }

@@ -143,7 +143,8 @@ impl UnsyncedWrites {
         self.update_or_warn(|records| records.retain(|id, _| !ids.contains(id)));
     }
 
-    /// Updates the records, and only logs a failure. Use it where a lost update at worst causes a needless repair.
+    /// Updates the records, and logs an error instead of returning it. Use this only where losing the update
+    /// is harmless, apart from causing an unnecessary repair.
     fn update_or_warn(&self, change: impl FnOnce(&mut BTreeMap<RecordId, Record>)) {
         if let Err(error) = self.update(change) {
             tracing::warn!(%error, "cannot save the list of unsynced images");
@@ -192,7 +193,8 @@ impl ImageManager {
         let ended = self.unsynced_writes.ended();
         let dirs = self.storage_dirs().await;
         let task = tokio::task::spawn_blocking(move || {
-            // Syncing all file systems is the last resort, because it also waits for network shares.
+            // Sync all file systems only if the engine's cannot be synced individually, because a global sync
+            // also waits for network shares.
             if dirs.is_empty() || !dirs.iter().all(|dir| sync_file_system(dir).is_some()) {
                 rustix::fs::sync();
             }

@@ -103,8 +103,8 @@ impl Reconciler {
         for digest in stored_digests.iter().filter(|d| !needed_digests.contains(d)) {
             unused_since.entry(digest.clone()).or_insert(now);
         }
-        // Compute the delta bases only when an artifact is about to be deleted, because computing them scans
-        // all releases.
+        // Postpone the deletion of delta bases and of the sources of live releases. Look them up only when
+        // some artifact is about to be deleted, because the lookup scans all releases.
         if !self.fetches.expired_digests(now).is_empty() {
             let extended = (now + BASE_EXTENSION).checked_sub(UNUSED_ARTIFACT_RETENTION).unwrap_or(now);
             let free_bytes = self.node_monitor.condition.free_disk;

@@ -96,8 +96,8 @@ impl Reconciler {
     }
 }
 
-/// Counts an instance's recent error lines. Returns `None` if its log is unreadable, because a count of zero
-/// would look like a clean baseline.
+/// Counts an instance's recent error lines. Returns `None` rather than zero if its log is unreadable, because
+/// zero would wrongly suggest that the release logs no errors.
 async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Option<ErrorLines> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX);

@@ -28,8 +28,8 @@ const STREAK_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) type Failures = BTreeMap<EnvironmentId, Ratio>;
 
-/// The environments whose latest requests have all failed. This covers quiet sites, whose requests are too
-/// rare for [`find`].
+/// Tracks each environment's current streak of consecutive failed requests. This detects failures on sites
+/// that get too few requests for [`find`].
 #[derive(Debug, Default)]
 pub(super) struct Streaks(BTreeMap<EnvironmentId, Streak>);
 
@@ -96,7 +96,8 @@ fn lasting_failures(samples: &[&SharedMap<EnvironmentId, TrafficStats>], id: Env
         let traffic = counters(newer)?.since(counters(older)?);
         Some(Ratio { count: traffic.failed().saturating_add(traffic.app_errors), total: traffic.requests })
     };
-    // The failures have ended if their rate among the latest few requests is at most half of `MIN_RATE`.
+    // Measure the failure rate of the latest few requests, to notice a recovery early. The environment is not
+    // reported if this rate is at most half of `MIN_RATE`.
     let latest = (1..).map_while(|older| between(0, older)).find(|ratio| ratio.total >= 3 * MIN_FAILURES)?;
     let is_bad = |ratio: Ratio| ratio.count >= MIN_FAILURES && ratio.rate() > MIN_RATE;
     let lasts = |period: &usize| (0..3).all(|n| between(n * period, (n + 1) * period).is_some_and(is_bad));

@@ -16,8 +16,8 @@ use crate::host::proc::{self, Process, Stat};
 
 const INITS: [&str; 6] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini", "tini-static"];
 const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
-/// Package managers count as wrappers, because they forward the signal only to the shell that runs their
-/// script.
+/// Package managers, which count as wrappers. They forward the signal only to the shell that runs their
+/// script, so it would not reach the program.
 const PACKAGE_MANAGERS: [&str; 5] = ["corepack", "npm", "npx", "pnpm", "yarn"];
 /// Maximum number of processes to examine, in case an instance forks without end.
 const MAX_PROCESSES: usize = 4_096;
@@ -42,7 +42,8 @@ pub(super) struct ProcessInfo {
 }
 
 impl ProcessInfo {
-    /// Reads the contents of a process's `stat` and `cmdline`. Returns `None` if it has exited.
+    /// Parses the contents of a process's `stat` and `cmdline` files. Returns `None` if the process has
+    /// exited.
     pub(super) fn parse(stat: &str, command_line: &str) -> Option<Self> {
         let (pid, name) = stat.rsplit_once(')')?.0.split_once(" (")?;
         let stat = proc::parse_stat(pid.parse().ok()?, stat.as_bytes()).filter(|stat| !stat.is_zombie)?;

@@ -33,7 +33,7 @@ const MAX_DISTINCT_KEYS: usize = 4_096;
 const WANTS_HTML: u8 = 1;
 const IS_SUBRESOURCE: u8 = 2;
 const HAS_CREDENTIALS: u8 = 4;
-/// Set if the response was slow. It shares a byte with the request flags above.
+/// Bit flag for a slow response. It is stored in the same byte as the request flags above.
 const WAS_SLOW: u8 = 0x80;
 
 /// Stored instead of a client hash once a release has served more than one client.

@@ -1,7 +1,7 @@
 //! Closes the database connections that come from a failed machine. That machine cannot close them itself, so
 //! its open transactions would hold their locks for minutes, and block the instances on all other machines.
 //!
-//! The decision is left to the kernel's TCP timeouts, because only the kernel knows whether a particular
+//! The kernel's TCP timeouts decide when to close a connection, because only the kernel knows whether that
 //! connection still works.
 
 use std::io;
@@ -25,9 +25,9 @@ const KEEPALIVE_PROBES: u32 = 8;
 /// the pings must not close the connection of a client that has only paused.
 const MAX_FAILED_CHECKS: u32 = 5;
 
-/// Announces that the requesting edge also sends TCP keepalive probes. The requesting edge needs them to
-/// notice that the other edge dropped the connection during a network partition. Without them, a client
-/// waiting for a response would hang.
+/// Request header by which an edge announces that it sends TCP keepalive probes on this connection. The
+/// receiving edge may drop the connection during a network partition only if this header is set. Without
+/// probes, the requesting edge would not notice the drop, and its client would wait forever.
 pub(crate) const PROBES_HEADER: HeaderName = HeaderName::from_static("temps-probes");
 
 /// Enables TCP keepalive, so that an idle connection to a dead machine fails after [`MAX_SILENCE`], or sooner

@@ -174,8 +174,8 @@ fn raise_fd_limit() -> usize {
     effective_limit.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX))
 }
 
-/// Maximum number of worker threads. With a few listening addresses per worker, all sockets still fit into
-/// one handover message.
+/// Maximum number of worker threads. Each worker has a socket for every listening address, and all of these
+/// sockets must fit into the single message that hands them over to the next edge process.
 pub const MAX_WORKERS: usize = 64;
 
 /// Builds a single-threaded runtime, so that tasks stay on the thread that spawned them.

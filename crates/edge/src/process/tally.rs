@@ -12,7 +12,8 @@ use crate::process::activity::{ChangeMarker, ChangedEnvironments};
 
 /// Per environment, counters are retained for at most this many releases that have no instances.
 const MAX_IDLE_RELEASES: usize = 50;
-/// Minimum time for which an environment without routes keeps its counters. A deployment may still be reading them.
+/// Interval between sweeps for unused counters. An environment keeps its counters for at least this long
+/// after it loses its routes, because a deployment may still be reading them.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(crate) type TrafficTotals = SharedMap<EnvironmentId, TrafficStats>;

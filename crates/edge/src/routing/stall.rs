@@ -10,7 +10,8 @@ use crate::counters::{ReleaseMeter, ShardedCounter};
 
 /// An instance counts as stalled once requests have waited this many milliseconds without any response.
 const STALL_THRESHOLD_MS: u64 = 600;
-/// A response that took this long was probably queued behind others.
+/// Response time from which a response counts as late, which suggests that its request was queued behind
+/// others.
 pub(crate) const LATE_RESPONSE: Duration = Duration::from_millis(500);
 /// An instance counts as busy for this many milliseconds after several successful responses that each took at
 /// least `LATE_RESPONSE`.
@@ -26,8 +27,8 @@ pub(crate) struct StallDetector {
     /// new response. Only `sample` writes these two fields.
     last_response_count: AtomicU64,
     pending_since: AtomicU64,
-    /// The peak number of pending requests since the instance has been unresponsive for too long. Only an
-    /// increase of this peak is counted as stalled requests, so that no request is counted twice.
+    /// The highest number of pending requests since the instance was found to be unresponsive. Only requests
+    /// beyond this peak are newly counted as stalled, so that no request is counted twice.
     peak_backlog: AtomicU64,
     excused_until: AtomicU64,
     /// Number of successful responses since the last sample that took at least `LATE_RESPONSE`. `late_series`

@@ -172,8 +172,8 @@ pub(crate) struct Peer {
     pub(crate) key: String,
     pub(crate) down_marker: DownMarker,
     pub(crate) reachability: Reachability,
-    /// The index of the peer's routing table, if that table lists this edge's own node as lost. 0 if it does
-    /// not.
+    /// The index of the peer's routing table, if that table lists this edge's own node as lost. 0 if the peer
+    /// does not consider this node lost.
     pub(crate) lost_us_at: AtomicU64,
 }
 
@@ -230,7 +230,8 @@ pub(crate) struct CompiledTable {
     /// See [`temps_core::routing::table::Table::out_of_service`].
     pub(crate) out_of_service: bool,
     pub(crate) index: u64,
-    /// See [`temps_core::routing::table::Table::lost_peers`].
+    /// The peers whose nodes the cluster considers lost. This edge notifies them that their routing tables
+    /// are outdated.
     pub(crate) lost_peers: BTreeSet<NodeId>,
     pub(crate) challenges: Vec<Challenge>,
     /// Internal host names, grouped by the environment that can resolve them.

@@ -33,7 +33,8 @@ pub(crate) struct Call {
     method: Method,
     path: Uri,
     pub(crate) headers: HeaderMap,
-    /// If set, the `X-Forwarded-*` headers are generated from this, and are not in `headers`.
+    /// The client's address, scheme and host, if the request did not come through a trusted proxy. The
+    /// `X-Forwarded-*` headers are then generated from this value, and are not in `headers`.
     pub(crate) origin: Option<DirectOrigin>,
     pub(crate) upload: Option<Rc<Upload>>,
     /// The client's connection, if it requested a protocol upgrade.
@@ -123,7 +124,8 @@ impl Call {
         Some(if upload.has_timed_out() { Refusal::BodyTimeout } else { Refusal::BadBody })
     }
 
-    /// See [`Upload::time_since_sent`].
+    /// Returns the time since the edge last had to wait for the client's upload. Returns the request's `age`
+    /// if there is no upload.
     pub(crate) fn time_since_sent(&self, age: Duration) -> Duration {
         self.upload.as_ref().map_or(age, |upload| upload.time_since_sent(age))
     }

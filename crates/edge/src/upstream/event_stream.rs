@@ -26,7 +26,7 @@ pub(super) fn is_event_stream(media_type: &HeaderValue) -> bool {
 }
 
 pub(crate) struct EventStream {
-    /// Completes when the stream should end. `None` from then on.
+    /// A timer that fires when the stream is due to end. `None` once it has fired.
     timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
     /// The number of consecutive line endings at the end of the data so far. Two line endings complete an
     /// event.

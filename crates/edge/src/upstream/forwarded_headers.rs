@@ -62,9 +62,9 @@ impl DirectOrigin {
     }
 }
 
-/// Inserts the forwarding headers and the request ID. If this returns a `DirectOrigin`, the headers that it
-/// describes were not inserted. The caller must already have removed the headers that this client may not
-/// set.
+/// Inserts the forwarding headers and the request ID. If the client is not a trusted proxy, returns the
+/// `X-Forwarded-*` values as a `DirectOrigin` instead of inserting them. The caller must already have removed
+/// the headers that this client is not allowed to set.
 #[must_use]
 pub(crate) fn insert_forwarding_headers(
     headers: &mut HeaderMap,

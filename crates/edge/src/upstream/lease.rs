@@ -154,8 +154,8 @@ impl Lease {
         if awaits_instance {
             self.begin_wait();
         } else {
-            // Data that arrives right after the head was probably sent with it, so only later data shows that the
-            // instance is still responsive.
+            // Count body data as a sign that the instance is responsive only if it arrives well after the
+            // head. Earlier data was probably sent together with the head.
             if self.started_at.elapsed() >= head_latency + LATE_RESPONSE {
                 self.pool.instance.stall_detector.record_response(self.pool.worker);
             }

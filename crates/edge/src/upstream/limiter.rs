@@ -33,7 +33,7 @@ pub(crate) struct Limiter {
 }
 
 impl Limiter {
-    /// Returns `None` if there is nothing to enforce.
+    /// Creates a limiter. Returns `None` if neither a concurrency limit nor a response timeout is set.
     pub(crate) fn new(limits: RequestLimits) -> Option<Self> {
         (limits.concurrency.is_some() || limits.response_timeout.is_some()).then(|| Self {
             slots: Arc::new(Semaphore::new(

@@ -1,9 +1,8 @@
 //! Streams a client's request body to an application.
 //!
-//! When the body is forwarded to a peer edge, its first bytes are kept for
-//! replay, because the peer may reply that it has no instance. The peer sends that reply before reading the
-//! body, so at most one initial flow-control window has been sent by then. If more can be sent, the peer has
-//! accepted the request.
+//! When the body is forwarded to a peer edge, its first bytes are kept, so that the request can be retried if
+//! the peer replies that it has no instance. Keeping one initial flow-control window is enough. The peer
+//! sends that reply before reading the body, so it allows more data only if it has accepted the request.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::Pin;

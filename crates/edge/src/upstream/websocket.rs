@@ -51,16 +51,17 @@ impl CloseScheduler {
             .await;
     }
 
-    /// Waits until an event stream is due to end. A recently opened stream may be an ordinary response that
-    /// ends by itself, so it may stay open for nearly the whole drain timeout, counted from when it was
-    /// opened.
+    /// Waits until an event stream of a draining instance is due to end. A recently opened stream may stay
+    /// open until its age is close to the drain timeout, because it may be an ordinary response that ends by
+    /// itself.
     pub(crate) async fn wait_until_stream_due(&self) {
         let opened_at = Instant::now();
         let (start, CloseSchedule { close_period, deadline }) = *self.drain_schedule.wait().await;
         let [period, latest] = [close_period, deadline].map(Duration::from_millis);
         let age = start.saturating_duration_since(opened_at);
-        // Close recently opened streams within a shorter period, because their clients may be reconnecting
-        // after they already delayed an earlier round of the rollout.
+        // Spread the closing of recently opened streams over a shorter period. They may be reconnections of
+        // streams that an earlier round of the rollout closed, and the same clients should not delay every
+        // round.
         let spread = if age < latest * 2 { period.min(YOUNG_STREAM_SPREAD) } else { period };
         tokio::time::sleep_until(start + latest.saturating_sub(age).max(spread) - self.next_offset(spread))
             .await;

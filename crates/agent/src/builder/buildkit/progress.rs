@@ -138,7 +138,7 @@ impl<'a> ProgressParser<'a> {
             log.steps.base_missing |= step.name.contains("internal] load metadata for ");
             log.steps.frontend_missing |= step.name.starts_with(FRONTEND_PREFIX);
             if is_user_step {
-                // Mask secrets now. The step is truncated later, and a truncated secret might not be
+                // Mask secrets before the step's text is truncated, because a truncated secret might not be
                 // recognized.
                 log.steps.set_failed_step(&log.mask.apply(step_instruction(&step.name)));
             }

@@ -17,7 +17,7 @@ use super::announce::Announcer;
 use super::{DesiredAddress, HelperConfig, VirtualIpStatus, interface, socket_path};
 use crate::files;
 
-/// The last configuration, in the data directory.
+/// Name of the file in the data directory that stores the helper's most recent configuration.
 const CONFIG_FILE: &str = "addresses.json";
 /// Maximum interval between reconciliation passes.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);

@@ -43,7 +43,7 @@ pub struct NetworkOptions {
 pub(super) struct SharedResources {
     pub(super) network: SharedNetwork,
     pub(super) volumes: Vec<Mount>,
-    /// Limits that replace the engine's defaults.
+    /// The limits on open files to use instead of the engine's defaults.
     pub(super) file_limits: Option<FileLimits>,
 }
 

@@ -175,7 +175,8 @@ impl Hedge<'_> {
             } else if is_harmless() {
                 return;
             } else {
-                // Check again later, because another request may show that this URL is normally fast.
+                // Do not hedge yet, because this request may have caused the hang. Check again later: a fast
+                // response to another request for the same URL would rule that out.
                 sleep(HUNG_NODE_HEDGE_DELAY).await;
             }
         }

@@ -1,4 +1,5 @@
-//! Keeps hedging from making an overload worse, or from blocking a healthy instance.
+//! Limits request hedging, so that it neither worsens an overload nor sends a request that hung one instance
+//! to a healthy instance.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -8,8 +9,8 @@ use foldhash::fast::FixedState;
 use parking_lot::Mutex;
 use temps_core::model::NodeId;
 
-/// Over the previous and the current period, the budget is `MIN_HEDGES` plus one hedge per `REQUESTS_PER_HEDGE`
-/// requests.
+/// Number of hedged requests that are allowed regardless of traffic. One more is allowed for every
+/// `REQUESTS_PER_HEDGE` requests. Hedges and requests are counted over the previous and the current period.
 const MIN_HEDGES: u64 = 50;
 const REQUESTS_PER_HEDGE: u64 = 5;
 const PERIOD: Duration = Duration::from_secs(30);
@@ -26,7 +27,7 @@ pub(crate) struct HedgeLimits {
 struct Budget {
     period_started_at: Option<Instant>,
     total_requests: u64,
-    /// The counts of the previous period and of this one.
+    /// The number of requests and of hedges, each as `[previous period, current period]`.
     requests: [u64; 2],
     hedges: [u64; 2],
 }

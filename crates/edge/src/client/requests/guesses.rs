@@ -30,7 +30,8 @@ const MAX_KNOWN_CLIENT_DEBT: Duration = Duration::from_secs(80);
 const MAX_VISITORS: usize = 50_000;
 const HASHES_PER_GENERATION: usize = 50_000;
 
-/// The key under which guesses are counted. Previews share one password, so their environment is `None`.
+/// The key under which guesses are counted: the client's address and the environment. The environment is
+/// `None` for previews, so that guesses at their shared password are counted together.
 type Visitor = (IpAddr, Option<EnvironmentId>);
 /// A hash that distinguishes clients with the same IP address. Each connection caches the ID of the last
 /// client that logged in, so that further requests from this client need no lock.
@@ -88,8 +89,9 @@ impl GuessLimiter {
         let mut debts = self.debts.lock();
         let debt = debts.paid_at.get(&visitor).map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
         let is_known = client.logged_in.take() == Some(id) || debts.known_clients.contains(id);
-        // At the maximum debt, reject repeated wrong logins in the same way as new ones. A different response
-        // would let an attacker discover the old or mistyped password of another user at the same address.
+        // At the maximum debt, reject every login in the same way, even a wrong one that has been seen
+        // before. If repeated logins got a different response, an attacker could test guesses against the old
+        // or mistyped password that another user at the same address has sent.
         if debt >= if is_known { MAX_KNOWN_CLIENT_DEBT } else { MAX_DEBT } {
             requester.ignores_login.set(true);
             return Some(DEBT_PER_GUESS);

@@ -1,4 +1,4 @@
-//! Limits the bytes that buffered uploads hold, for all clients together and for each one.
+//! Limits the total size of buffered uploads, both overall and per client.
 
 use std::net::IpAddr;
 use std::sync::Arc;

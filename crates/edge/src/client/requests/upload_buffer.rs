@@ -24,7 +24,7 @@ use crate::upstream::upload::{BodyError, next_frame};
 /// A request's buffer is written to disk whenever it reaches this size.
 const MAX_MEMORY_BYTES: usize = 64 * 1024;
 const MAX_BODY_BYTES: u64 = 256 << 20;
-/// The limits for all requests of an edge together.
+/// Maximum memory and disk space that all buffered uploads of an edge may use in total.
 const MAX_TOTAL_MEMORY_BYTES: u64 = 128 << 20;
 const MAX_DISK_BYTES: u64 = 1 << 30;
 /// Disk space that uploads must leave free for the log and the images.

@@ -14,8 +14,8 @@ use crate::client::headers::{
 use crate::client::requests::requested_host::Refusal;
 use crate::outcome::Fault;
 
-/// The names by which edges report faults to each other. Any other fault, or an unknown name, counts as a
-/// reset.
+/// The names that an edge uses to report a fault to a peer edge. A fault that is not listed here, or an
+/// unknown name, is treated as `Fault::Reset`.
 const FAULT_NAMES: [(Fault, &str); 3] = [
     (Fault::Interrupted, INSTANCE_STOPPED),
     (Fault::Overloaded, "overloaded"),

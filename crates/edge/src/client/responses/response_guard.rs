@@ -26,7 +26,8 @@ pub(crate) struct ResponseGuard {
     pub(in crate::client) upload: Option<Rc<Upload>>,
     /// Keeps the request counted as in flight until the guard is dropped.
     pub(in crate::client) lease: Option<Lease>,
-    /// `None` if another edge counts the request, or if it has failed already.
+    /// Records the body's outcome in the environment's traffic counters. `None` if another edge counts the
+    /// request, or if the request has already failed.
     pub(in crate::client) counters: Option<PendingBody>,
     pub(in crate::client) active_request: Option<ActiveRequest>,
     pub(in crate::client) watch: Option<Box<BodyWatch>>,

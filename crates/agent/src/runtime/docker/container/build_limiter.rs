@@ -1,7 +1,7 @@
-//! The container that [limits the steps](crate::host::build_limits) of a build.
+//! The container that [limits](crate::host::build_limits) the memory, CPU and process count of build steps.
 //!
-//! The server is unprivileged, and cannot write to cgroups itself. The container runs only the Temps binary, has no
-//! network, and exits and is removed when its connection to the server closes.
+//! A container is needed because the unprivileged server cannot write to cgroups. The container runs only the
+//! Temps binary, and has no network. When its connection to the server closes, it exits and is removed.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::runtime::docker::defaults::{base_host_config, read_only_mount};
 pub(crate) struct BuildLimiter(AttachedContainer);
 
 impl BuildLimiter {
-    /// Returns once the limiter is watching for steps.
+    /// Starts the limiter's container, and waits until the limiter is watching for build steps.
     pub(crate) async fn start(runtime: &DockerRuntime) -> io::Result<Self> {
         let mut container = AttachedContainer::start(runtime, container_request(runtime).await?).await?;
         let line = container.read_line().await?;

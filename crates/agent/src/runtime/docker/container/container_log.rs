@@ -53,7 +53,8 @@ pub(in crate::runtime::docker) fn lines(
     lines.boxed()
 }
 
-/// Returns the last log lines as printable text. If the engine fails to send them, the only line says so.
+/// Returns the last log lines as printable text. If the engine fails to send them, returns a single line with
+/// an error message.
 pub(in crate::runtime::docker) async fn tail(engine: &Engine, container: &str) -> Vec<String> {
     let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true);
     let options = options.tail(&TAIL_LINES.to_string()).build();

@@ -50,7 +50,7 @@ impl Limitation {
         Ok(is_foreign.then_some(Self::OtherNetwork).or(has_option("name=selinux").then_some(Self::Selinux)))
     }
 
-    /// Whether this limitation prevents a node from adopting the engine. The remaining limitations only cause
+    /// Whether a node that does not use Docker yet must refuse this engine. The other limitations only cause
     /// a warning, because an operator can work around them with routes or SELinux rules.
     #[must_use]
     pub fn is_unsupported(self) -> bool {

@@ -138,8 +138,8 @@ async fn run_and_remove(
         true => Some(runtime.volumes.pauses.borrow(job.task.instance.environment).await),
         false => None,
     };
-    // Do not start a command that was cancelled while its image was loading, because an instance may have
-    // started to use the volumes since then.
+    // Do not start a command that was cancelled while its image was loading. An instance may have started
+    // since the cancellation, and the command must not use the volumes at the same time.
     let result = match output.is_closed() {
         true => Ok(false),
         false => attach_and_run(engine, id, (size, input), output).await,

@@ -74,7 +74,8 @@ pub(in crate::runtime::docker) async fn stop(
 async fn signal_programs(tree: &ContainerProcesses<'_>, container: &Container) -> Option<Recipients> {
     let signal = container.stop_signal.parse().ok()?;
     let processes = tree.list().await?;
-    // Do not signal twice: an earlier attempt that timed out may still have been carried out.
+    // Check whether the programs were already signalled, so that they do not get the signal twice. An earlier
+    // attempt may have delivered it even though that attempt timed out.
     if let Some(signalled) = Recipients::find_signalled(&processes) {
         return Some(signalled);
     }

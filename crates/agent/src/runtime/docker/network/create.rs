@@ -95,7 +95,8 @@ async fn ranges(runtime: &DockerRuntime, foreign: &[Ipv4Net]) -> Result<Vec<Ipv4
     if let Some(range) = runtime.network_options.address_range {
         return Ok(vec![range.0]);
     }
-    // Prefer the pools that an operator has configured. The engine does not report its built-in ones.
+    // Prefer the address pools that an operator has configured. The engine's info lists only those, and omits
+    // the built-in pools.
     let info = runtime.engine.info().await?;
     let pools = info.default_address_pools.iter().flatten();
     let mut ranges: Vec<Ipv4Net> = pools.filter_map(|pool| pool.base.as_ref()?.parse().ok()).collect();

@@ -26,7 +26,7 @@ use crate::runtime::docker::container::{ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE
 use crate::runtime::docker::defaults::{base_host_config, project_labels, read_only_mount};
 use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 
-/// Mount point inside the helper container.
+/// Path at which the directory with the edge's socket is mounted in the helper container.
 const SOCKET_DIR: &str = "/names";
 /// How long to wait for a host name to become usable. After this timeout, the instance starts anyway.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);

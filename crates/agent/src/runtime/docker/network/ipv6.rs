@@ -1,4 +1,5 @@
-//! Outgoing IPv6: a network gets a private prefix, which the engine masquerades.
+//! Gives containers outgoing IPv6. Each network gets a private prefix, which the engine translates to the
+//! machine's address (NAT).
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -15,7 +16,8 @@ use crate::runtime::docker::engine::advice::Advice;
 /// server that binds its own host name, such as Next.js, would listen only on IPv6. The edge could not reach
 /// that server, because the edge connects over IPv4.
 pub(super) const RESOLVER_FILE: (&str, &str) = ("/etc/gai.conf", "precedence ::ffff:0:0/96 100\n");
-/// The first version that masquerades IPv6 by default, and also keeps other machines from routing to containers.
+/// Minimum Docker version for enabling IPv6. It is the first that applies NAT to IPv6 by default, and that
+/// also keeps other machines from routing to containers.
 const MIN_ENGINE_VERSION: u32 = 28;
 /// Engine settings that must all be on. Otherwise IPv6 traffic would not be routed, or could reach the
 /// networks of other environments.

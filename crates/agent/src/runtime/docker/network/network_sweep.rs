@@ -34,8 +34,8 @@ pub(in crate::runtime::docker) async fn sweep(
         .filter_map(project_and_environment)
         .collect();
     // Keep the network of an assigned instance that has no container yet, for example while its image loads.
-    // Avoid needless removals, because some engines older than Docker 24 fail to start if a power loss
-    // interrupts the removal of a network created before Temps 0.16 (moby/moby#45057).
+    // Removing and recreating the network would be a needless risk: some engines older than Docker 24 fail to
+    // start if a power loss interrupts the removal of a network created before Temps 0.16 (moby/moby#45057).
     let is_needed = |(project, environment): (&str, &str)| {
         let environment = state.environment(project, environment);
         environment.is_some_and(|e| state.instances_in(e.id).any(|i| i.node == runtime.owner.node))

@@ -34,7 +34,8 @@ const ADDED: u64 = 1;
 const DELETED: u64 = 2;
 
 impl DockerRuntime {
-    /// Returns each `VOLUME` of an instance's image that is neither in `[volumes]` nor disposable.
+    /// Returns the `VOLUME` paths of an instance's image, except those that `temps.toml` lists in `[volumes]`
+    /// or marks as disposable.
     ///
     /// # Errors
     /// Fails if the engine is unavailable, or the instance has no container.

@@ -56,8 +56,9 @@ impl DockerRuntime {
             container.instance.filter(|_| has_run_application && process(container).is_some())
             && self.layer_size(container, PROBE_TIMEOUT).await != Some(0)
         {
-            // Report the instance as gone during the copy only if it has exited. Someone may have restarted
-            // the container, and then a replacement that must not run alongside it has to wait.
+            // Report the instance as gone during the copy, so that its replacement can start. Do this only if
+            // the container has exited. If someone has restarted it, the replacement could otherwise run
+            // alongside it, which some processes do not allow.
             let _guard = (container.state == State::Exited).then(|| self.unsaved.begin_keeping(instance));
             self.keep_layer_data(container, instance).await?;
         }
@@ -109,8 +110,8 @@ impl DockerRuntime {
             }
             let mut record = describe(container, &name, place(&finding.path, finding.kind));
             let _turn = self.unsaved.copy_lock.lock().await;
-            // Remove any leftover container with this name before the copy begins. A timeout here is retried,
-            // whereas a failure during the copy is final.
+            // Remove any leftover container with this name as a separate step before the copy. A timeout in
+            // this step makes the caller retry, whereas a failed copy is never retried, and its data is lost.
             unless_refused(self.engine.free_container_name(&name).await)?;
             let result = timeout(COPY_TIMEOUT, self.copy_to_volume(container, finding, &record)).await;
             unless_refused(self.engine.discard_container(&name).await)?;

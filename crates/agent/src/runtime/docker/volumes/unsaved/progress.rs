@@ -11,7 +11,8 @@ use tokio::sync::watch;
 pub(in crate::runtime::docker) struct Progress {
     last_scans: Mutex<BTreeMap<InstanceId, Scan>>,
     being_kept: watch::Sender<BTreeSet<InstanceId>>,
-    /// Only one path is copied at a time, so that each check of the free space includes the data copied before.
+    /// Held while a path is copied. Copies run one at a time, so that the free space check before each copy
+    /// accounts for all earlier copies.
     pub(super) copy_lock: tokio::sync::Mutex<()>,
 }
 
