@@ -146,7 +146,7 @@ pub enum Command {
         /// How long the client took to pack and upload the source.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         upload_time: Option<Millis>,
-        /// See [`Deployment::no_rollback`](crate::model::Deployment::no_rollback).
+        /// Whether automatic rollback is turned off, so that the release stays even if its requests fail.
         #[serde(default, skip_serializing_if = "crate::model::is_default")]
         no_rollback: bool,
     },

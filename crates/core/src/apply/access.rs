@@ -259,8 +259,8 @@ impl ApplyContext<'_> {
         self.remove_sessions(id);
         let (index, must_enrol) = (self.index, self.state.people.requires_second_factor);
         if let Some(user) = self.state.people.by_id.get_mut(&id) {
-            // If the user must still enrol a second factor, keep the code until the first session. It is the only way
-            // to resume an interrupted enrolment.
+            // If the user must still enrol a second factor, keep their one-time code valid until they have
+            // signed in. Without that code, they could not resume an interrupted enrolment.
             user.code = code.filter(|_| must_enrol);
             user.password = Some(password.clone());
             user.password_index = index;

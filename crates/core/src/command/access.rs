@@ -90,7 +90,8 @@ pub enum Access {
     SecondFactor(SecondFactorCommand),
 }
 
-/// A change that concerns second factors. The node that proposes it has checked the code.
+/// A command that enrols, uses or requires a second factor. The proposing node has already verified any TOTP
+/// code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecondFactorCommand {
@@ -111,7 +112,8 @@ pub enum SecondFactorCommand {
     },
 }
 
-/// Like [`Access::SignIn`], with a correct code.
+/// A sign-in with a second factor. Like [`Access::SignIn`], but the user has also entered a correct TOTP
+/// code.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CodeSignIn {
     pub user: UserId,

@@ -81,8 +81,8 @@ pub enum Action {
     RecordWait {
         subject: WaitSubject,
         record: Option<WaitRecord>,
-        /// The lines of the notification, or empty to send none. When a problem has ended, the only line
-        /// names what was blocked.
+        /// The lines of the notification to send. Empty if no notification is due. The notification about the
+        /// end of a problem has a single line, which names what was blocked.
         report: Vec<String>,
     },
     /// Puts an idle preview to sleep. The preview runs no instances until it receives a request.

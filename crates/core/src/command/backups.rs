@@ -42,7 +42,7 @@ pub enum BackupCommand {
 #[serde(rename_all = "snake_case")]
 pub enum ImageReport {
     Saved(Artifact),
-    /// The destination lacks a part of the image with this digest.
+    /// The saved image with this digest is incomplete in the destination.
     Damaged(String),
     /// The leader has uploaded the Debian package of its Temps version, or checked that the destination has
     /// it.

@@ -33,8 +33,8 @@ pub enum AcmeUpdate {
         reason: String,
         /// Time of the next attempt, in Unix milliseconds.
         retry_at: Millis,
-        /// A deployment may bring `retry_at` forward, but not to before this time. If `None`, deployments do
-        /// not change `retry_at`.
+        /// The earliest time to which a deployment may move `retry_at` in order to retry sooner. If `None`,
+        /// deployments do not change `retry_at`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         earliest_retry_at: Option<Millis>,
     },

@@ -107,7 +107,7 @@ pub enum StoreWrite {
     Archive(WalArchiveStatus),
     Backups(RepositoryStatus),
     Migration(Box<crate::model::MigrationReport>),
-    /// The kernel has killed a process in the container of a copy.
+    /// The kernel's OOM killer has killed a process in the container of a database copy.
     OutOfMemory,
     Replication(ReplicationReport),
 }

@@ -17,7 +17,7 @@ pub struct ArchiveResult {
     /// Whether collection failed for a reason specific to this node or instance. If so, it is retried on
     /// another instance.
     pub failed: bool,
-    /// See [`Archive::home_status`](crate::model::Archive::home_status).
+    /// The HTTP status of the release's home page, which is requested after the assets are collected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home_status: Option<u16>,
 }

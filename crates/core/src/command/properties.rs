@@ -152,8 +152,8 @@ fn row(command: &Command) -> Row<'_> {
         Command::SetClusterDomain { .. } | Command::ForgetClusterDomain { .. } => {
             (FORMAT_0_16, Stale, ByKey, Unguarded)
         }
-        // This format is only the minimum. `version::for_command` raises it above the cluster's current
-        // format.
+        // `FORMAT_0_16` is only a lower bound. `version::for_command` gives an upgrade a format that is newer
+        // than the cluster's current format.
         Command::Upgrade => (FORMAT_0_16, Valid, ByKey, Unguarded),
         Command::RemoveCertificate { .. } => (LIFECYCLE_FORMAT, Valid, ByKey, Unguarded),
         Command::SetRecoveryKey { .. } => (RECOVERY_FORMAT, Valid, ByKey, Unguarded),

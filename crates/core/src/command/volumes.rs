@@ -37,8 +37,9 @@ pub enum VolumeCommand {
         /// Why the task cannot begin, in which case it is recorded as failed.
         refusal: Option<String>,
     },
-    /// A node has finished a stage. A backup reports all snapshots in its repository, newest first. Any other task
-    /// reports the snapshot that it saved or loaded, and a restore appends the repository's other snapshots.
+    /// A node has finished a stage of a task. For a backup, `result` lists all snapshots in the repository,
+    /// newest first. For other tasks, it starts with the snapshot that was saved or loaded. For a restore,
+    /// the repository's other snapshots follow.
     Finished {
         environment: EnvironmentId,
         task: Index,

@@ -65,7 +65,7 @@ pub struct Project {
     pub created_in_format: Option<u16>,
 }
 
-/// Which defaults of version 0.7 are kept.
+/// Selects the defaults of version 0.7 that still apply to a project or an environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LegacyDefaults {
@@ -129,14 +129,16 @@ pub struct Environment {
     pub settings: Settings,
     /// Instance counts by process that override the release's counts.
     pub scale: BTreeMap<String, u32>,
-    /// Before log format 21, the number of recent failures of all processes together.
+    /// Number of recent failures of all processes together. Used only before log format 21.
     pub crashes: u32,
-    /// Before log format 21, the time on the cluster clock before which no instance starts.
+    /// End of the restart backoff, on the cluster clock. No instance starts earlier. Used only before log
+    /// format 21.
     pub backoff_until: Millis,
     /// Recent failures of each process. They determine its restart backoff and which nodes it avoids.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<ProcessFailures>,
-    /// Set while the current release is on probation.
+    /// The probation of the current release, during which the release is monitored and may still be rolled
+    /// back. `None` if the release is not on probation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probation: Option<Box<Probation>>,
     /// The nodes whose edges see this environment's requests fail persistently, each with the fraction that
@@ -197,12 +199,12 @@ pub struct Release {
     pub created_at: Millis,
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub verdict: ReleaseVerdict,
-    /// Set if this release is a copy of another release. An automatic rollback makes such a copy to combine
+    /// The original release, if this release is a copy. An automatic rollback makes such a copy to combine
     /// the old release with the current database URLs and secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<ReleaseId>,
-    /// Digest of the addresses in the derived variables at the time of deployment. The image may contain those
-    /// addresses.
+    /// Digest of the public addresses that the derived variables contained at the time of deployment. A build
+    /// may embed those addresses in the image, so a changed digest shows that the image may be outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address_digest: Option<String>,
 }
@@ -294,7 +296,8 @@ pub struct ClusterState {
     pub clock: Millis,
     /// Base domain for the default host names of environments, such as `localhost`.
     pub domain: String,
-    /// Earlier values of `domain`, under which environments keep their `former_hosts`.
+    /// Earlier values of `domain`. Environments still serve their host names under these domains, and list
+    /// those names in `former_hosts`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_domains: Vec<String>,
     #[serde(rename = "last")]
@@ -314,7 +317,7 @@ pub struct ClusterState {
     /// Volumes that temporarily preserve the data that removed containers had written outside `[volumes]`.
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub kept_volumes: Records<KeptVolume>,
-    /// `None` until the password for volume backups is first rotated.
+    /// The latest rotation of the password for volume backups. `None` if the password has never been rotated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume_key: Option<Arc<VolumeKeyRotation>>,
     #[serde(default, skip_serializing_if = "Records::is_empty")]

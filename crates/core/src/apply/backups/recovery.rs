@@ -32,9 +32,11 @@ pub struct Recovery {
     pub signature: String,
     /// Hash of a new admin token. The old tokens may have been lost together with the machines.
     pub token_hash: Option<String>,
-    /// Whether this is a trial, which never contacts the abandoned nodes and shuts down afterwards.
+    /// Whether this is a trial recovery. A trial cluster never contacts the abandoned nodes, and shuts down
+    /// afterwards.
     pub is_trial: bool,
-    /// Set if the cluster also restores its databases and volumes, and then starts its applications.
+    /// The inputs for restoring the databases and volumes and then starting the applications. `None` if only
+    /// the cluster state is recovered.
     pub data: Option<DataRecovery>,
 }
 

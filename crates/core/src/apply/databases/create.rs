@@ -129,8 +129,9 @@ impl ApplyContext<'_> {
             self.store_mut(id).backups = RepositoryStatus::default();
             self.store_mut(id).backups_moved_at =
                 self.format.tracks_backup_progress().then_some(self.state.clock);
-            // Clear the reference to the former backup repository. The new repository starts empty, and the
-            // database could then wrongly conclude that the former repository has the newest data.
+            // Clear the reference to the former backup repository. The repository at the new destination
+            // starts empty, so a remaining reference would make the former repository appear to have the
+            // newest data.
             if let Some(origin) = &mut self.database_mut(id).origin {
                 origin.former_repository = None;
             }
@@ -152,7 +153,7 @@ impl ApplyContext<'_> {
             DatabaseChanges { destination: Some(destination.to_owned()), ..DatabaseChanges::default() };
         let is_exposed = |d: &&Database| d.settings.destination.is_none() && backups::is_permanent(d);
         let ids: Vec<_> = self.state.databases.values().filter(is_exposed).map(|d| d.id).collect();
-        // Skip databases that cannot be updated now. They stay in the list of data at risk.
+        // Skip databases that cannot be updated now. Temps continues to report their data as at risk.
         ids.into_iter().filter(|id| self.update_database(*id, &changes, None).is_ok()).count() > 0
     }
 
@@ -354,8 +355,8 @@ impl ApplyContext<'_> {
                 "the backups of {name} are in the cluster, and their repository is not running; see `temps databases show {name}`"
             )));
         }
-        // Require a recorded backup only if the original database is live. After a cluster recovery, its
-        // repository may contain backups that the recovered state does not list.
+        // Require a recorded backup only if the original database is live. A database that was lost with its
+        // cluster may have backups in its repository that the recovered state does not list.
         if is_live && store.backups.oldest.is_none() {
             return Err(conflict(format!(
                 "the first backup of {name} is not finished; see `temps databases show {name}`"

@@ -90,9 +90,8 @@ impl ApplyContext<'_> {
         self.state.databases.insert(id, database);
     }
 
-    /// Returns whether `link` should also set the variable for the direct (unpooled) URL. If that variable is
-    /// unset, only a pooled link sets it. If the variable has a value from an earlier link, any link updates
-    /// it.
+    /// Returns whether `link` should also set the variable for the direct (unpooled) URL. A pooled link
+    /// creates that variable if it is unset. Any link updates the variable if an earlier link set its value.
     fn needs_direct_url(&self, database: &Database, environment: &Environment, link: &DatabaseLink) -> bool {
         let name = link.direct_variable();
         let Some(value) = self.value_of(environment, &name) else { return link.is_pooled };

@@ -79,8 +79,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Starts a password rotation. If a rotation is already running, the only possible effect is to make that
-    /// rotation immediate.
+    /// Starts a password rotation. If a rotation is already running, no second one starts, but a request for
+    /// an immediate rotation makes the running one immediate.
     pub(super) fn begin_rotation(&mut self, id: ProjectId, rotation: Rotation) -> ApplyResult {
         match self.database(id).access.rotation {
             Some(running) if running.is_immediate || !rotation.is_immediate => return unchanged(),
@@ -118,8 +118,8 @@ impl ApplyContext<'_> {
     /// Updates the database URLs in the variables, secrets and releases to the current logins. Covers every
     /// environment that uses the links of the environment `linked`.
     pub(super) fn renew_urls(&mut self, database: &Database, linked: EnvironmentId) {
-        // Renew only the logins that a link entitles the environment to. Knowing an old password must not be enough
-        // to get the new one.
+        // Renew a URL only if one of the environment's links grants its role. Anybody who knows an old
+        // password can put it into a secret, and must not receive the new password that way.
         let is_entitled = |role: &DatabaseRole| {
             database
                 .links_of(linked)

@@ -11,8 +11,8 @@ use crate::model::{
 };
 use crate::nodes::builds::{competing_builds, must_yield_to};
 
-/// Maximum number of build attempts that get a fresh deadline. A build is retried when its node fails, and
-/// the limit is needed because the build itself may be crashing the nodes.
+/// Maximum number of build attempts that restart the build's deadline. A build is retried when its node
+/// fails. Without this limit, a build that crashes its nodes would never time out.
 const MAX_FULL_ATTEMPTS: usize = 3;
 
 /// Returns whether `node` is currently building the deployment's image.

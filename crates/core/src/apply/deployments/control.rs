@@ -18,7 +18,8 @@ impl ApplyContext<'_> {
                 self.end_deployment(id, Phase::Cancelled);
                 Ok(Outcome::Done(Resource::Deployment(id)))
             }
-            // Stop the release command, but keep the release, because parts of the schema may already be removed.
+            // Stop the release command, but do not roll back. The command may already have removed parts of
+            // the schema that the previous release needs.
             Phase::Watching
                 if deployment.is_irreversible() && self.format.cancels_irreversible_commands() =>
             {

@@ -44,8 +44,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Counts a worker that was killed at the end of its grace period. HTTP instances are left out, because the edge
-    /// counts their failed requests.
+    /// Records in the active deployment that a worker was killed at the end of its grace period. Ignores HTTP
+    /// instances, because the edge already counts the requests that fail when one is killed.
     pub(in crate::apply) fn record_kill(&mut self, instance: &Instance) -> Option<()> {
         let release =
             self.state.releases.get(&instance.release).filter(|_| self.format.records_incidents())?;
@@ -79,8 +79,8 @@ impl ApplyContext<'_> {
             return Some(());
         }
         let instance = self.state.instances.get_mut(&id)?;
-        // During a database failover, excuse only instances that failed to start. An instance that had been
-        // healthy should survive the failover and recover once the database is back.
+        // During a database failover, do not blame the release for an instance that failed to start. An
+        // instance that had been healthy still counts as a failure, because it should survive a failover.
         instance.excused = is_excused && !instance.was_ready || may_be_busy;
         let (release, process) = (instance.release, instance.process.clone());
         let previous =

@@ -134,8 +134,9 @@ impl ApplyContext<'_> {
                 && (limits(&target.spec, &instance.process).surge == 0
                     || limits(&own.spec, &instance.process).no_overlap)
         });
-        // Shorten the drain only if the instance's own release allows no surge. If only the newer release
-        // requires the instance to stop first, the running requests get the full timeout.
+        // Shorten the drain only if the instance's own release allows no extra instances during a rollout (a
+        // surge of 0). If only the newer release requires the instance to stop first, give the running
+        // requests the full timeout.
         let may_shorten = !self.format.protects_long_requests()
             || release.is_some_and(|own| limits(&own.spec, &instance.process).surge == 0);
         let timeout = if may_shorten && instance.hung && instance.observed == ObservedState::Unready {

@@ -291,8 +291,8 @@ impl ApplyContext<'_> {
         deployment.cause = Some(cause.clone());
         let (environment, to) = (deployment.environment, deployment.to);
         deployment.is_kept = self.format.has_verdicts();
-        // Assume that an interrupted command has changed the schema, because it may have removed what the previous
-        // release needs.
+        // If the release command was interrupted, record the schema change as if the command had finished. It
+        // may already have removed parts of the schema that the previous release needs.
         let command = deployment.command_instance.and_then(|id| self.state.instances.get(&id));
         let was_stopped = matches!(*cause, Cause::Migration { .. })
             || deployment.migration.as_ref().is_some_and(|checks| checks.has_timed_out);

@@ -21,9 +21,9 @@ impl ApplyContext<'_> {
     ) -> ApplyResult {
         let env = self.require_environment(project, environment)?;
         let (id, current) = (env.id, env.current);
-        // If a deployment is queued or active, roll back that deployment. If it is already the requested
-        // rollback, return it instead of starting another, unless this request specifies what to do with
-        // secrets.
+        // If a deployment is queued or active, that is the deployment to undo. If it is itself the requested
+        // rollback, return it instead of starting another. The exception is a request that sets `secrets`,
+        // which starts a new rollback to the same target.
         let newest_deployment = self.state.queued_deployment(id).or_else(|| self.state.active_deployment(id));
         if let Some(Deployment { id, kind: DeploymentKind::Rollback { target }, cancelled_by: None, .. }) =
             newest_deployment
@@ -46,7 +46,8 @@ impl ApplyContext<'_> {
             let names: Vec<_> = targets.iter().map(ToString::to_string).collect();
             if names.is_empty() { "none".to_owned() } else { names.join(", ") }
         };
-        // An operator may overrule the automatic rollback of a release that had gone live.
+        // Accept a deployment as the target while it is being rolled back, if its release had gone live. This
+        // lets an operator overrule an automatic rollback.
         let is_reverting = |to| {
             let active = self.state.active_deployment(id).filter(|_| self.format.has_verdicts());
             active.is_some_and(|d| d.id == to && d.phase == Phase::Reverting && d.watch_until.is_some())
@@ -120,8 +121,9 @@ impl ApplyContext<'_> {
         Ok(Outcome::Done(Resource::Deployment(rollback_id)))
     }
 
-    /// Returns a release that equals release `id`, but has the values in `kept`. Returns `id` if `kept` is
-    /// empty, the current release if that is equivalent, and a new copy in all other cases.
+    /// Returns a release that equals release `id`, except that it has the variable values in `kept`. If
+    /// `kept` is empty, that is `id` itself. If the current release already matches, it is reused instead of
+    /// a new copy.
     fn with_secrets(&mut self, id: ReleaseId, kept: &Variables, current: Option<ReleaseId>) -> ReleaseId {
         let Some(original) = self.state.releases.get(&id).filter(|_| !kept.is_empty()) else { return id };
         let copy = values::copy_with(original, kept);

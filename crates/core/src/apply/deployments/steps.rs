@@ -27,8 +27,9 @@ impl ApplyContext<'_> {
         let (spec, old) = (&self.state.releases.get(&deployment.to)?.spec, deployment.progress.get(process)?);
         let count = self.state.environments.get(&id)?.instance_count(spec, process);
         let step = old.steps.get(old.current_step)?;
-        // Keep at least one instance during a weighted step. Otherwise the weighted steps would disappear, and
-        // scaling up again would skip them.
+        // Plan for at least one instance while the current step has a traffic weight. A plan for zero
+        // instances has no weighted steps, so the rollout would skip them if the process were scaled up
+        // again.
         let count = count.max(u32::from(step.weight.is_some()));
         let mut steps =
             steps_of(deployment, spec, process, if step.keep_old == 0 { 0 } else { count }, count);

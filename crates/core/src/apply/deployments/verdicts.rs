@@ -177,8 +177,8 @@ impl ApplyContext<'_> {
         self.extend_probation(id)
     }
 
-    /// Creates a copy of `to` with the database URLs of `from` and the rotated secrets. Returns `None` if `to` can
-    /// run unchanged.
+    /// Creates a copy of release `to` that keeps the current values of database URLs and rotated secrets,
+    /// which a rollback from `from` must not revert. Returns `None` if `to` can run unchanged.
     fn with_values_of(
         &mut self,
         from: ReleaseId,
@@ -243,7 +243,8 @@ impl ApplyContext<'_> {
         let deployment = self.state.deployments.get_mut(&id).filter(|_| self.format.has_verdicts())?;
         let environment = self.state.environments.get_mut(&deployment.environment)?;
         deployment.evidence = Evidence::tolerating_blips();
-        // Continue from the probation's counts, because nodes do not report them a second time.
+        // Start from the request counts that the probation last received, because nodes do not send the same
+        // counts again.
         if let Some(probation) = &environment.probation {
             deployment.traffic = probation.traffic.clone();
             deployment.traffic.restart();
@@ -255,7 +256,8 @@ impl ApplyContext<'_> {
             let target = deployment.to;
             let verdict = |id: &ReleaseId| self.state.releases.get(id).map(|release| release.verdict);
             if let Some(probation) = &mut environment.probation {
-                // Keep the rejected releases stored, in case the operator needs one of them back.
+                // Remove all fallback releases except the rejected ones. Listing those keeps them from being
+                // pruned, in case the operator wants to return to one.
                 probation
                     .alternatives
                     .retain(|id| *id != target && verdict(id) == Some(ReleaseVerdict::Rejected));

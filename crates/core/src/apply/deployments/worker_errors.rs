@@ -19,9 +19,9 @@ impl ApplyContext<'_> {
             self.state.active_deployment(environment).filter(|d| d.id == id && d.watches_error_lines())?;
         let previous = deployment.usual_error_lines.get(&process).copied();
         let is_new = worker.release == deployment.to && worker.deployment == Some(id);
-        // Use the error lines of old workers as the baseline. Also raise the baseline for lines that are
-        // logged during a database failover, because nodes keep counting them for a while after the failover
-        // ends.
+        // Use the highest error rate of the old workers as the baseline. During a database failover, let new
+        // workers raise the baseline too. Nodes still count the failover's error lines for a while after it
+        // ends, and those lines would otherwise be blamed on the new release.
         if !is_new || failover::affects(self.state, environment, self.state.clock) {
             let deployment = self
                 .state

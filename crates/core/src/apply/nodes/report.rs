@@ -334,7 +334,8 @@ impl ApplyContext<'_> {
         Some(delta != TrafficStats::default())
     }
 
-    /// Forgets the failures that a database's failover may have caused.
+    /// Resets the evidence against an environment's release, because a database failover may have caused the
+    /// failures.
     fn discard_evidence(&mut self, id: EnvironmentId) -> Option<()> {
         if self.state.active_deployment(id).is_some_and(|d| !analysis::has_control_group(self.state, d)) {
             self.state.active_deployment_mut(id)?.evidence = Evidence::tolerating_blips();

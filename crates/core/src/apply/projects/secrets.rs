@@ -210,8 +210,8 @@ pub(crate) fn has_stale_build_secrets(state: &ClusterState, release: &Release) -
     })
 }
 
-/// Returns whether the release's image was built with outdated addresses: a new build would get different
-/// values from its derived variables.
+/// Returns whether the release's image was built with outdated public addresses. That is the case if a new
+/// build would get different values from the derived variables.
 pub(in crate::apply) fn has_stale_build_addresses(state: &ClusterState, release: &Release) -> bool {
     let Source::Build { options, .. } = &release.source else { return false };
     let (environment, spec) = (state.environments.get(&release.environment), &*release.spec);

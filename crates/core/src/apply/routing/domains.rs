@@ -119,9 +119,9 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Deletes the certificate orders and certificates of those `previous_names` that no longer exist. Also
-    /// deletes the certificates that were uploaded for the `deleted` environment. Certificates that a
-    /// remaining name needs are kept.
+    /// Deletes the certificates and certificate orders for names in `previous_names` that are no longer
+    /// served. Also deletes the certificates that were uploaded for the `deleted` environment. Keeps any
+    /// certificate that a remaining name needs.
     pub(crate) fn release_certificates(
         &mut self,
         previous_names: DomainOwners,

@@ -10,8 +10,8 @@ use crate::model::{
 };
 use crate::volumes::prepare;
 
-/// A kept volume that is deleted at most this long before its expiry is not reported as deleted early. The
-/// margin is needed because a node's reading of the cluster clock may be slightly ahead of the leader's.
+/// How long before its expiry a kept volume may be deleted without an event about early deletion. The margin
+/// is needed because a node's reading of the cluster clock may be slightly ahead of the leader's.
 const EXPIRY_MARGIN: Millis = 60_000;
 
 impl ApplyContext<'_> {

@@ -18,7 +18,8 @@ use crate::sort;
 use crate::volumes::{self, prepare};
 
 const HISTORY_LENGTH: usize = 10;
-/// Limits the disk space that restores and moves can fill with old generations.
+/// Maximum number of volume generations in an environment. Each restore or move creates a generation, so this
+/// limits the disk space that old ones can fill.
 const MAX_GENERATIONS: usize = 10;
 /// The delay of the first retry. It doubles with each failure.
 const RETRY_DELAY: Millis = 30_000;

@@ -102,11 +102,11 @@ pub struct OlderAuditEntry {
     pub previous_hash: String,
 }
 
-/// The older entries of one actor.
+/// Lists one actor's entries in [`AuditLog::older`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditShare {
     /// Log index of the first entry that was ever added to `indexes`.
     pub since: Index,
-    /// Oldest first, and never empty.
+    /// Log indexes of the actor's entries, oldest first. Never empty.
     pub indexes: VecDeque<Index>,
 }

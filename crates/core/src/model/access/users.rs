@@ -137,7 +137,7 @@ pub struct User {
 /// A user's key for time-based one-time passwords (TOTP, RFC 6238).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecondFactor {
-    /// Encrypted with the cluster's seal.
+    /// The TOTP key, encrypted with the cluster's seal.
     pub key: Redacted,
     /// Time step of the last accepted code. Only codes of later steps are accepted.
     pub last_step: u64,

@@ -65,10 +65,12 @@ pub struct SavedBackup {
     /// Time of the backup, in Unix milliseconds.
     #[serde(rename = "wall")]
     pub taken_at: Millis,
-    /// `None` if the backup was saved in an older log format.
+    /// The data that can be recovered with this backup. `None` if the backup was saved in an older log
+    /// format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<Box<BackupContents>>,
-    /// Whether the destination denied reading the backup, or is declared write-only. Set only together with `contents`.
+    /// Whether the backup could not be read back, because the destination denied access or is declared
+    /// write-only. Always `false` if `contents` is `None`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_write_only: bool,
 }
@@ -85,7 +87,8 @@ pub struct BackupContents {
     pub databases: BTreeMap<ProjectId, String>,
     /// The destination from which each environment's volumes would be restored.
     pub volumes: BTreeMap<EnvironmentId, String>,
-    /// The [`crate::model::Database::repository`] of each database that can be restored from its destination.
+    /// The backup repository ID ([`crate::model::Database::repository`]) of each database that can be
+    /// restored from its destination.
     #[serde(default)]
     pub repositories: BTreeMap<ProjectId, Millis>,
     /// The live release of each environment whose images are sent to a destination.
@@ -103,10 +106,11 @@ pub struct OffsiteImages {
     pub saved: Arc<BTreeMap<String, SavedImage>>,
     /// The log index of the last request to check the saved images.
     pub check_request: Index,
-    /// Set while images cannot be saved.
+    /// The current series of failed attempts to save images. `None` while saving works.
     pub failure: Option<BackupFailure>,
-    /// Cluster time since which an image has been missing from the destination without any upload succeeding.
-    /// Each cluster backup updates this field, so it is set even if the uploads never begin.
+    /// When the destination was found to lack an image, on the cluster clock. Each successful upload resets
+    /// it to the current time. Each cluster backup checks for missing images, so this is set even if no
+    /// upload ever begins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Millis>,
     /// The wall-clock time of the last successful upload or check of all images.

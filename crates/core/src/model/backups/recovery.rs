@@ -72,14 +72,14 @@ pub struct RecoveryRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveredApplication {
     pub stage: RecoveryStage,
-    /// `None` if the application has no volumes.
+    /// Progress of restoring the application's volumes. `None` if it has no volumes.
     pub volumes: Option<RecoveredVolumes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecoveryStage {
-    /// The application is stopped until everything that it needs is back.
+    /// The application stays stopped until the data that it needs has been restored.
     Held,
     Starting,
     Started,

@@ -149,7 +149,7 @@ pub enum DatabasePart {
     Copy(CopyId),
     /// PgBouncer, for the applications on one node.
     Pool(NodeId),
-    /// The repository of the backups.
+    /// The part that stores the database's backups inside the cluster.
     Backups,
     /// A node's second connection pool. Updates alternate between the two pools, so that a pool with a new
     /// image can start while the old pool still runs.
@@ -186,7 +186,8 @@ pub struct DatabaseLink {
     pub is_pooled: bool,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub role: DatabaseRole,
-    /// Whether the pool may reset its sessions after each transaction. `apply` sets it from log format 21.
+    /// Whether the pool may reset its sessions after each transaction. `apply` sets this on every link that
+    /// is created in log format 21 or later.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub allows_reset: bool,
     /// Whether the link was inferred from a secret that contains the URL. Anybody who knows the URL can set such a
@@ -203,7 +204,8 @@ pub struct DatabaseOrigin {
     pub name: String,
     /// Wall-clock time. `None` for the last moment in the repository, until the restore has found it.
     pub target: Option<Millis>,
-    /// The ID of one of the origin's former repositories, or `None` for its current one.
+    /// The backup repository to restore from: the ID of one of the source database's former repositories, or
+    /// `None` for its current repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_repository: Option<Millis>,
 }

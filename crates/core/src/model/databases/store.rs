@@ -81,8 +81,9 @@ pub struct PartReport {
     /// The [revision](crate::model::DatabaseEngine::program_revision) of the part's program, or 0 before Temps 0.17.
     #[serde(skip_serializing_if = "crate::model::is_default")]
     pub revision: u32,
-    /// Whether this standby has found that its primary has stepped down, even if it still streams from that
-    /// primary. It checks this only while the Temps server on the primary's node is not responding.
+    /// Whether this standby has detected that the copy it replicates from is no longer the primary.
+    /// Replication from that copy may still be running. The standby checks this only while the Temps server
+    /// on that copy's node is not responding.
     #[serde(skip_serializing_if = "crate::model::is_default")]
     pub follows_standby: bool,
     /// Describes the primary's invalid indexes and how to repair them. The text is displayed after the

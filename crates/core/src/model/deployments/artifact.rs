@@ -128,14 +128,15 @@ impl Source {
         }
     }
 
-    /// See [`BuildOptions::last_rebuild`].
+    /// Returns the release that the environment's last `--rebuild` created. See
+    /// [`BuildOptions::last_rebuild`].
     #[must_use]
     pub fn last_rebuild(&self) -> Option<ReleaseId> {
         if let Source::Build { options, .. } = self { options.last_rebuild } else { None }
     }
 
-    /// Returns the source in the form that a release stores. Building it uses only cache layers from the
-    /// rebuild `last_rebuild` or later.
+    /// Returns the source in the form that a release stores: with `rebuild` cleared and `last_rebuild` set. A
+    /// build of that source uses no cached layers from before that rebuild.
     pub(crate) fn with_last_rebuild(&self, last_rebuild: Option<ReleaseId>) -> Self {
         let mut source = self.clone();
         if let Source::Build { options, .. } = &mut source {

@@ -217,13 +217,15 @@ pub struct Deployment {
     pub keeps_secrets: bool,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub incidents: crate::model::Incidents,
-    /// Set while the deployment waits for the edges' final request counts before it ends.
+    /// The pending request for the edges' final traffic counts. The deployment waits for those counts before
+    /// it ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub final_reports: Option<ReportRequest>,
     /// The nodes whose request counts are incomplete.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub uncounted_nodes: BTreeSet<NodeId>,
-    /// The baseline of error lines for each worker process. Kept until the deployment ends.
+    /// The normal error rate of each worker process, which new workers are compared with. Kept until the
+    /// deployment ends.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub usual_error_lines: SmallMap<String, ErrorLines>,
     /// The first new worker that logged far more error lines than the baseline. If that finding is

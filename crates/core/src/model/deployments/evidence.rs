@@ -13,7 +13,7 @@ use crate::model::routing::traffic::is_zero;
 
 /// Length of one sample, equal to the interval between an edge's reports.
 const SAMPLE_INTERVAL: Millis = 1_000;
-/// Before log format 21, a sample is scored this long after it ends.
+/// Delay between the end of a sample and its scoring. Used only before log format 21.
 const REPORT_DELAY: Millis = 2_000;
 /// A score at or above this threshold is a breach. Measured in thousandths of a failed request.
 const BREACH_THRESHOLD: u64 = 10_000;
@@ -26,8 +26,9 @@ const SUSPECT_POINTS: u64 = 3_000;
 /// How long a release must have been suspect before its score can reach the breach threshold. This tolerates
 /// a five-second burst of failures, plus the time that nodes need to report it.
 const BLIP_TIME: Millis = 7_000;
-/// Threshold for deciding that failures have ended. They have ended once a run of good requests is so long
-/// that this many of them would have failed at the earlier failure rate.
+/// Threshold for deciding that failures have ended. The earlier failure rate predicts how many recent
+/// requests should have failed. Once it predicts this many, but the requests were good, the failures count as
+/// ended.
 const MISSING_FAILURES: u64 = 10;
 /// A rate of 100%, in parts per million.
 pub const MILLION: u64 = 1_000_000;
@@ -41,7 +42,8 @@ pub struct Ratio {
 }
 
 impl Ratio {
-    /// Subtracts `count` from both the count and the total. Subtracts at most `self.count`.
+    /// Returns the ratio with `count` removed from both its numerator and its total. Removes at most
+    /// `self.count`.
     pub(crate) fn without(self, count: u64) -> Self {
         let count = count.min(self.count);
         Self { count: self.count - count, total: self.total.saturating_sub(count) }
@@ -109,7 +111,7 @@ pub struct Score {
     /// When the release became suspect, on the cluster clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspect_since: Option<Millis>,
-    /// Number of requests since the last sample that exceeded the allowed rate.
+    /// Number of requests in the current run of good samples. A sample with too many failures resets it to 0.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub good_requests: u64,
 }
@@ -201,8 +203,8 @@ impl Evidence {
         Self { tolerates_blips: true, ..Self::default() }
     }
 
-    /// Returns the evidence without the previous release's counts, so that its failures no longer excuse those of
-    /// this release.
+    /// Returns the evidence without the previous release's counts. The new release's failures then count
+    /// against it even if the previous release failed just as often.
     pub(crate) fn without_old_release(&self) -> Self {
         let mut evidence = self.clone();
         let samples = evidence.pending_samples.iter_mut().flat_map(|s| [&mut s.failing, &mut s.slow]);

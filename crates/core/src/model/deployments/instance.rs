@@ -184,8 +184,9 @@ pub struct Instance {
     /// connection pool.
     #[serde(default, skip_serializing_if = "is_default")]
     pub must_reconnect: bool,
-    /// Whether the instance's failure is not held against its release. Either it failed to start during the failover
-    /// of a linked database, or it missed its health checks while it may have been busy with long requests.
+    /// Whether the instance's failure is ignored when its release is assessed. This applies to an instance
+    /// that failed to start during the failover of a linked database. It also applies to one that missed its
+    /// health checks while it may have been busy with long requests.
     #[serde(default, skip_serializing_if = "is_default")]
     pub excused: bool,
     /// When the instance was told to stop, on the cluster clock.

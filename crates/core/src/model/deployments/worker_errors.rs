@@ -10,8 +10,8 @@ use crate::text;
 pub const ERROR_LINE_WINDOW: Millis = 5 * 60_000;
 /// Minimum number of error lines above the baseline that counts as a jump in errors.
 const MIN_LINES: u64 = 10;
-/// Determines how long the old worker must have been observed for a jump to be conclusive. The time must be
-/// long enough to log this many lines at the new worker's error rate.
+/// Minimum evidence for a conclusive jump in errors. The old worker must have been observed for so long that
+/// it would have logged this many error lines, had it failed as often as the new worker.
 const MIN_EXPECTED_LINES: u64 = 3;
 /// Minimum duration that is used to compute a rate, so that a single burst does not give an infinite rate.
 const MIN_DURATION: Millis = 1_000;

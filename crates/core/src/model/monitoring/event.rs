@@ -318,7 +318,8 @@ pub enum EventKind {
     /// The deployment finished.
     Ended {
         phase: Phase,
-        /// See [`Traffic::errors`](crate::model::Traffic::errors). `None` if no traffic was reported.
+        /// Number of requests that failed from a visitor's point of view, as counted by
+        /// [`Traffic::errors`](crate::model::Traffic::errors). `None` if no traffic was reported.
         errors: Option<u64>,
         #[serde(default, skip_serializing_if = "crate::model::is_default")]
         incidents: crate::model::Incidents,

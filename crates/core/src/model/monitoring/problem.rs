@@ -7,7 +7,7 @@ use crate::model::id::Millis;
 /// A persistent failure of a background task on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailingTask {
-    /// The first failure since the last success, on the node's wall clock.
+    /// Time of the first failure since the last success, on the node's wall clock.
     pub since: Millis,
     pub reason: String,
     /// Whether the task has only found something that will break later, such as a certificate that expires soon.

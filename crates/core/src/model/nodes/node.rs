@@ -87,7 +87,7 @@ pub struct NodeFacts {
     /// Approximate free bytes on the fullest of the disks used for deployments. `None` if unknown.
     #[serde(rename = "free")]
     pub free_disk: Option<u64>,
-    /// Size of that disk in bytes. `None` if unknown.
+    /// Total size in bytes of the disk that `free_disk` refers to. `None` if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_size: Option<u64>,
     /// Why the node cannot start instances right now, such as an unresponsive container engine.

@@ -14,7 +14,8 @@ const PROCESS_PREFIX: &str = "job.";
 /// A command that runs on a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// Same syntax as [`crate::model::ProcessSpec::command`], but never empty.
+    /// The command to run. It has the same syntax as [`crate::model::ProcessSpec::command`], but is never
+    /// empty.
     pub command: String,
     pub schedule: CronSchedule,
     pub timeout: Millis,

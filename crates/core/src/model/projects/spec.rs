@@ -178,7 +178,7 @@ pub struct ReleaseCommand {
     /// Whether the command first runs against copies of the schemas of the linked databases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rehearse: bool,
-    /// See [`Self::blocking_limit`].
+    /// How long the command may block other database sessions. [`Self::blocking_limit`] applies the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_blocking: Option<Millis>,
 }

@@ -187,8 +187,7 @@ pub struct ReleaseCounts {
     /// Requests whose client disconnected before the response started. These are recorded in `latency`,
     /// but not in `requests`.
     pub aborted: u64,
-    /// The aborted requests whose client disconnected only after a long wait, in which the release should
-    /// have responded.
+    /// The subset of `aborted` whose client waited so long that the release should have responded.
     #[serde(skip_serializing_if = "is_zero")]
     pub unanswered: u64,
     /// Requests that piled up at an instance which stopped responding long ago. Their eventual outcome is counted
@@ -208,7 +207,7 @@ pub struct ReleaseCounts {
     /// WebSockets and event streams that the edge closed because their instance was draining.
     #[serde(skip_serializing_if = "is_zero")]
     pub sockets_closed: u64,
-    /// The requests among these counts that the traffic analysis does not count against the release.
+    /// The subset of these requests that the traffic analysis ignores when it assesses the release.
     #[serde(skip_serializing_if = "Excused::is_empty")]
     pub excused: Excused,
 }

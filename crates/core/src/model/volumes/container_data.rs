@@ -8,7 +8,7 @@ use crate::model::records::{MAX_GROUPS, Record};
 /// A path in a container whose content is lost when the container is replaced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnsavedData {
-    /// See [`crate::container_data::printable_path`].
+    /// The path in the container, sanitized by [`crate::container_data::printable_path`].
     pub path: String,
     pub kind: UnsavedKind,
 }
@@ -16,7 +16,8 @@ pub struct UnsavedData {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnsavedKind {
-    /// A `VOLUME` of the image. The other kinds are in the container's own layer.
+    /// A path that the image declares as a `VOLUME`. All other kinds of data are in the container's writable
+    /// layer.
     ImageVolume,
     DatabaseDirectory,
     /// A database file. Its directory cannot become a volume, because the directory also contains the
@@ -42,11 +43,11 @@ pub struct KeptData {
     pub engine_name: String,
     pub project: String,
     pub environment: String,
-    /// `None` if the environment was removed before the node looked it up.
+    /// ID of the container's environment. `None` if the environment was removed before the node looked it up.
     pub environment_id: Option<EnvironmentId>,
     pub preview: bool,
     pub release: ReleaseId,
-    /// `None` for a job, a release command or `temps run`.
+    /// The process that the container ran. `None` for a job, a release command or `temps run`.
     pub process: Option<String>,
     pub source: UnsavedData,
     /// How long the container ran.
@@ -55,7 +56,7 @@ pub struct KeptData {
     pub removed_at: Millis,
     /// When the volume is deleted, on the cluster clock. `None` until the node has read that clock.
     pub expires_at: Option<Millis>,
-    /// `None` until it is measured.
+    /// Size of the data. `None` until it is measured.
     pub bytes: Option<u64>,
     /// Whether the volume has disappeared, or the container's data could not be copied into it.
     pub is_missing: bool,

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::volume::BackupPlace;
 use crate::model::id::Millis;
 
-/// Identifies a backup password. The first password has ID 0, and each later one has the wall-clock time of
-/// its rotation. A counter would not work, because it would repeat a password after the cluster is recovered
-/// from an older backup.
+/// Identifies a backup password, which is derived from this ID. The first password has ID 0, and each later
+/// ID is the wall-clock time of its rotation. A counter would go back when the cluster is recovered from an
+/// older backup, and the next rotation would then reuse a password.
 pub type VolumeKeyId = Millis;
 
 /// The last change of the password.

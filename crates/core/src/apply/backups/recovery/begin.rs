@@ -86,15 +86,17 @@ impl ApplyContext<'_> {
     /// Starts to restore the data. Runs after the lost nodes have been removed.
     pub(super) fn begin_restores(&mut self, data: &DataRecovery) {
         self.state.nodes.update_where(|_| true, |node| node.artifacts = Arc::new(data.images.clone()));
-        // Skip far ahead in the environment IDs, because they are part of volume names. The lost cluster or a
-        // rehearsal may have used the next IDs, and left volumes on a machine that joins this cluster.
+        // Skip far ahead in the environment IDs, so that a new environment cannot get an old volume's data.
+        // Volume names contain the ID. The lost cluster or a rehearsal may have used the next IDs, and left
+        // such volumes on a machine that joins this cluster.
         self.state.last_ids.environment = self.state.last_ids.environment.max(self.wall_time / 1_000);
         for id in self.state.databases.values().filter(|d| !d.is_removed).map(|d| d.id).collect::<Vec<_>>() {
             self.restore_database_in_place(id);
         }
         if data.is_rehearsal {
             self.stop_workers();
-            // Discard the previews, because their expiry would run their cleanup commands.
+            // Discard the previews, so that the rehearsal does not run their cleanup commands when they
+            // expire. The real cluster still uses what those commands would delete.
             self.previews().into_iter().for_each(|id| self.discard_environment(id));
         }
     }

@@ -24,9 +24,9 @@ pub(super) fn remove_excess_run(runs: &mut Vec<JobRun>, wall_now: Millis) -> Opt
         let is_mostly_missed = runs.iter().filter(|run| run.start.is_none()).count() > MAX_RUNS / 2;
         others.into_iter().find(|(_, run)| run.end.is_some() && (run.start.is_none() || !is_mostly_missed))?
     } else if failures.len() > MAX_OLD_FAILURES {
-        // Remove one of two failures that are close together, so that the remaining failures still cover a
-        // day. Failures can be that close because a job that alternates between failure and success reports
-        // every failure.
+        // Prefer to remove a failure that closely follows another, so that the remaining failures still cover
+        // a whole day. A job that alternates between failure and success reports every failure, and can fill
+        // the history quickly.
         let oldest = *failures.first()?;
         let mut pairs = failures.iter().zip(failures.iter().skip(1));
         let close_pair = pairs.find(|((_, a), (_, b))| age(a).abs_diff(age(b)) < REPORT_INTERVAL);

@@ -23,7 +23,7 @@ pub struct EventProperties<'a> {
     pub subject: EventSubject<'a>,
 }
 
-/// Decides where an event is shown besides its timeline.
+/// The subject of an event. It determines where the event is shown in addition to its timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventSubject<'a> {
     /// Shown in the instance's history.
