@@ -11,8 +11,8 @@ use sha2::{Digest, Sha256};
 
 use crate::model::{AuditEntry, AuditOutcome, Index};
 
-/// Maximum number of recent entries, which form the unbroken chain. At about 300 bytes each, they add 1.5 MB
-/// to a snapshot.
+/// Maximum number of recent entries. These are kept without gaps, so that their hash chain can be verified.
+/// At about 300 bytes each, they add 1.5 MB to a snapshot.
 pub const MAX_ENTRIES: usize = 5_000;
 
 /// Formats a caller's name and address for [`crate::command::Entry::actor`].

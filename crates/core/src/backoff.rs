@@ -1,4 +1,5 @@
-//! Exponential backoff. Replaying the log computes some of these delays again, so results must never change.
+//! Exponential backoff. The results must never change, because replaying the log computes some of these
+//! delays again.
 
 use std::ops::{Add, Sub};
 

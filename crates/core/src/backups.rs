@@ -15,7 +15,8 @@ use crate::{databases, recovery, volumes};
 
 /// Delay between a change and its backup, so that further changes can share that backup.
 const CHANGE_DELAY: Millis = 5 * 60_000;
-/// Minimum time between backups that are due to new releases, so that deployments in quick succession share one.
+/// Minimum time between backups that are triggered by new releases, so that several deployments in quick
+/// succession need only one backup.
 const RELEASE_SPACING: Millis = 20_000;
 /// Minimum time between any two backups. Their names have a resolution of one second, and must differ.
 const MIN_SPACING: Millis = 2_000;
@@ -117,7 +118,8 @@ pub(crate) fn opens_database(state: &ClusterState, database: &Database) -> bool 
     })
 }
 
-/// Returns the destination of a database while the leader is sending its key or its image there.
+/// Returns a database's backup destination while the leader has yet to finish uploading the database's key or
+/// image there.
 #[must_use]
 pub fn pending_destination<'a>(state: &ClusterState, database: &'a Database) -> Option<&'a String> {
     let (name, image) = (database.settings.destination.as_ref()?, state.environments.get(&database.image)?);
@@ -145,7 +147,8 @@ pub(crate) fn is_stored_in(state: &ClusterState, backup: &VolumeBackup, destinat
             .is_some_and(|d| d.located_at <= Some(backup.snapshot.taken_at))
 }
 
-/// Whether the volumes belong to neither a preview nor a managed database.
+/// Whether the volumes belong to a permanent environment of an application, not to a preview or a managed
+/// database.
 pub(crate) fn is_application(state: &ClusterState, set: &VolumeSet) -> bool {
     !set.preview && Workload::find(state, set.id).is_some_and(|workload| !workload.is_database())
 }

@@ -79,7 +79,7 @@ pub fn kept_on(state: &ClusterState, node: NodeId) -> impl Iterator<Item = &Kept
     state.kept_volumes.in_group(KeptGroup::ByNode(node))
 }
 
-/// Whether a task is copying the kept volume.
+/// Whether a task is copying the data of a removed container (`kept`) into one of the environment's volumes.
 #[must_use]
 pub fn is_being_adopted(state: &ClusterState, kept: &KeptVolume) -> bool {
     let task = kept.data.environment_id.and_then(|id| crate::volumes::task(state, id));

@@ -67,7 +67,7 @@ impl Database {
     }
 }
 
-/// A database together with the cluster state that contains it.
+/// A database together with the cluster state, for queries that need both.
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseView<'a> {
     pub state: &'a ClusterState,

@@ -16,10 +16,10 @@ use crate::model::{Redacted, Spec, Variables};
 use crate::names::is_variable_name;
 
 pub(crate) const MAX_COUNT: usize = 200;
-/// The limit for all names and templates together.
+/// Maximum total size of a release's derived variable names and templates.
 const MAX_TEMPLATE_BYTES: usize = 16_000;
-/// The limit for all values together when a release is created. They may later grow to twice this size, as domains
-/// are added.
+/// Maximum total size of the computed values when a release is created. Later they may grow to twice this
+/// size, because added domains make them longer.
 const MAX_VALUE_BYTES: usize = 32_000;
 
 /// A release's variables and its secret files.

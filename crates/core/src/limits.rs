@@ -11,14 +11,14 @@ use crate::model::{ClusterState, ContainerOptions, MAX_JOBS, Source, Spec};
 
 pub const MAX_PROCESSES: usize = 256;
 pub const MAX_PROCESS_INSTANCES: u32 = 1_000;
-/// The limit for all processes of an environment together.
+/// Maximum total number of instances in an environment, across all its processes.
 pub const MAX_INSTANCES: u64 = 2_000;
-/// The limit for most lists, such as domains, variables and secrets.
+/// Maximum number of entries in most lists, such as domains, variables and secrets.
 pub const MAX_NAMES: usize = 2_000;
-/// The limit for an allowlist. It is high because the published ranges of a CDN or a CI service number several
-/// thousand.
+/// Maximum number of networks in an allowlist. It is high because a CDN or a CI service can publish several
+/// thousand address ranges.
 pub const MAX_NETWORKS: usize = 10_000;
-/// The limit for the `[routes]` of all environments of a project together.
+/// Maximum total number of hosts under `[routes]`, across all environments of a project.
 const MAX_PROJECT_HOSTS: usize = 10_000;
 /// Maximum number of former domains. Each can add a host name and a certificate to every environment.
 pub(crate) const MAX_FORMER_DOMAINS: usize = 10;
@@ -102,8 +102,8 @@ pub(crate) fn check_workload(spec: &Spec) -> Result<(), String> {
     instances::check_count(spec.processes.values().map(|process| instances::capped(process.instances)).sum())
 }
 
-/// Limits the hosts of all environments of a project together, because every deployment with a domain is compared
-/// with the hosts of all projects.
+/// Checks the total number of hosts across a project's environments. The total is limited because every
+/// deployment with a domain must be compared with the hosts of all projects.
 fn check_project_hosts(
     state: &ClusterState,
     project: &str,

@@ -294,8 +294,8 @@ fn describe_deployment(
             }
             lines.extend(traffic_line(d).into_iter().chain(d.incidents.describe()));
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
-            // While older nodes remain, add the same line as they do. Their state hash includes this text, so
-            // it must match.
+            // While older nodes remain, add the "Roll back" line that they add. Their state hash includes
+            // this text, so omitting it would make the hashes differ.
             if d.phase == Phase::Failed
                 && !matches!(stage, Stage::Finalizing | Stage::Serving)
                 && !LogFormat::of_all_nodes(state).allows_new_wording()

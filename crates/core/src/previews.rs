@@ -95,8 +95,8 @@ pub fn adapt_spec(spec: &mut Spec, rules: PreviewRules) {
     spec.preview = Some(rules);
 }
 
-/// Returns the environments whose variables, secrets and settings apply. For a preview, the first is the one that it
-/// inherits from.
+/// Returns the environments whose variables, secrets and settings apply to a release. For a preview, the
+/// parent environment comes first, followed by the preview itself.
 pub(crate) fn config_layers<'a>(
     state: &'a ClusterState,
     project: &str,

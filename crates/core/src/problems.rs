@@ -51,7 +51,7 @@ enum Advice {
     Explanation(String),
 }
 
-/// Decides who sees a problem.
+/// The object that a problem belongs to, which determines who can see the problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     Everyone,
@@ -87,8 +87,8 @@ impl Clocks {
 pub enum Freshness {
     Current,
     NoQuorum,
-    /// The node has not reported its instances yet. The state still lists them as serving, even if the machine has
-    /// lost power.
+    /// The node has just started, and has not reported its instances yet. The state may be outdated: it lists
+    /// those instances as serving even if a power loss has stopped them.
     Starting(NodeId),
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum Need {
     Image,
     Volumes,
     Database(ProjectId),
-    /// The target of a link.
+    /// Another application that this one links to.
     Application(EnvironmentId),
 }
 

@@ -164,7 +164,7 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     {
         required_format = required_format.max(ISOLATION_FORMAT);
     }
-    // With an older log format, a promotion after the last step would be refused.
+    // Require log format 22 for a promotion after the last step, because older formats refuse it.
     if matches!(command, Command::Promote { deployment, .. } if release_to_keep(state, *deployment).is_some())
     {
         required_format = required_format.max(FORMAT_0_17);
@@ -205,8 +205,8 @@ fn release_format(program_version: &str) -> u16 {
     formats.rfind(|format| *format <= supported).unwrap_or(FIRST_FORMAT)
 }
 
-/// Returns a newer log format if the command works better in it, or else the cluster's format. Unlike a
-/// required format, a preferred format is used only if all nodes support it.
+/// Returns a newer log format if the command works better in that format, and otherwise the cluster's format.
+/// The newer format is optional: it is used only if all nodes support it.
 fn preferred_format(state: &ClusterState, command: &Command) -> u16 {
     let active_format = current(state);
     // With an older log format, the drain would be refused.

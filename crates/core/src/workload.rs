@@ -31,7 +31,7 @@ impl<'a> Workload<'a> {
         }
     }
 
-    /// Returns `None` if the environment has been deleted.
+    /// Classifies the environment with this ID. Returns `None` if the environment has been deleted.
     #[must_use]
     pub fn find(state: &'a ClusterState, id: EnvironmentId) -> Option<Self> {
         Some(Self::of(state, state.environments.get(&id)?))

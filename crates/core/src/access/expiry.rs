@@ -6,7 +6,8 @@
 
 use crate::model::{ClusterState, DAY, JoinToken, Millis, OneTimeCode, SESSION_IDLE_TIMEOUT, Session, Token};
 
-/// How far a wall clock may be ahead before credentials expire early. A day covers a clock that is set to local time.
+/// How far a wall clock may run ahead without making credentials expire early. One day covers a clock that is
+/// wrongly set to local time instead of UTC.
 const WALL_CLOCK_TOLERANCE: Millis = DAY;
 /// Longest interval between log entries while some credential is due to expire. A restart of all nodes extends a
 /// credential's lifetime by at most this much, plus the downtime.

@@ -12,7 +12,7 @@ use crate::model::{ActorKind, AuditEntry, AuditLog, AuditOutcome, AuditShare, DA
 use crate::version::LogFormat;
 
 const MAX_SHARE: usize = 1_000;
-/// Shares up to this size are treated as equal when choosing which one to prune.
+/// Shares with at most this many entries count as equally large when choosing which share to prune.
 const SMALL_SHARE: usize = 100;
 const MAX_OLDER_ENTRIES: usize = 20_000;
 /// Entries older than this are pruned first, so that long-gone actors do not use up the space for new ones.

@@ -14,9 +14,9 @@ use crate::workload::Workload;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     Nothing,
-    /// The writes of about this many milliseconds before the failure.
+    /// The writes made in about this many milliseconds before the failure are lost.
     Last(Millis),
-    /// The writes after this wall-clock time.
+    /// The writes made after this wall-clock time are lost.
     Since(Millis),
     Everything,
 }

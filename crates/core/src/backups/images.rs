@@ -112,7 +112,7 @@ pub(crate) fn are_saved_in(state: &ClusterState, environment: &Environment, dest
             .all(|(_, release)| release.artifact.as_ref().is_some_and(|a| saved.contains_key(&a.digest)))
 }
 
-/// Whether a destination lacks an image that a node could send.
+/// Whether a destination lacks a needed image that is available on a running node.
 pub(crate) fn is_any_missing(state: &ClusterState, destination: &str) -> bool {
     let Some(record) = state.backup_destinations.get(destination) else { return false };
     needed(state, destination).into_iter().any(|artifact| {

@@ -178,14 +178,15 @@ fn of_database(view: DatabaseView<'_>, clocks: &Clocks) -> Option<BackupStatus> 
     if database.is_removed || database.settings.is_cache {
         return None;
     }
-    // The database's program schedules the backups with these intervals.
+    // These intervals must match the backup schedule of the program in the database's image.
     let (subject, interval) = match database.settings.engine {
         DatabaseEngine::Postgres => (BackupSubject::Postgres(database.id), DAY),
         DatabaseEngine::Valkey => (BackupSubject::Valkey(database.id), HOUR),
     };
     let last_success = view.store.backups.newest;
     let delay = match last_success {
-        // No backup is expected without a primary that archives. That is reported as a problem of the database.
+        // Do not report an overdue backup while no primary is archiving, because that is already reported as
+        // a problem of the database.
         _ if !view.is_archiving() => 0,
         Some(saved_at) => clocks.wall_now.saturating_sub(saved_at.saturating_add(interval)),
         None => first_due_at(view).map_or(0, |due_at| clocks.now.saturating_sub(due_at)),

@@ -10,11 +10,11 @@ use crate::volumes::prepare::DISK_RESERVE;
 pub const KEEP_DAYS: u64 = 7;
 pub const KEEP_TIME: Millis = KEEP_DAYS * DAY;
 const MAX_PER_ENVIRONMENT: usize = 20;
-/// Maximum number of [principal copies](principal_copies) per environment. It allows two copies of every
-/// path, for two processes.
+/// Maximum number of [principal copies](principal_copies) per environment. The factor 4 allows for two
+/// processes with two copies of each path.
 const MAX_PRINCIPAL_PER_ENVIRONMENT: usize = 4 * super::MAX_UNSAVED_PATHS;
 const MAX_PREVIEW_COPY_BYTES: u64 = 100_000_000;
-/// Kept volumes may use a quarter of the space that would be free without them.
+/// Divisor for the disk budget: kept volumes may use a quarter of the space that would be free without them.
 const DISK_SHARE: u64 = 4;
 
 /// Returns the volumes to delete, by their names in the container engine. `now` is on the cluster clock.
@@ -35,7 +35,8 @@ pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> 
         *count += 1;
         *count <= if is_principal(kept) { MAX_PRINCIPAL_PER_ENVIRONMENT } else { MAX_PER_ENVIRONMENT }
     });
-    // Exempt principal copies from the budget for their first day. Their data already fitted on this disk before.
+    // Exempt principal copies from the budget for their first day, because the same data already fitted on
+    // this disk while its container existed.
     let is_exempt = |kept: &&KeptData| {
         is_principal(kept) && kept.expires_at.is_none_or(|time| time - now > KEEP_TIME - DAY)
     };
@@ -63,7 +64,8 @@ fn is_lasting(kept: &KeptData) -> bool {
     !kept.preview && kept.process.is_some()
 }
 
-/// Returns the two most valuable copies of each process's path: the newest, and the one whose container ran longest.
+/// Returns the names of the principal copies. For each process and path, these are the newest copy and the
+/// copy whose container ran longest.
 #[must_use]
 pub fn principal_copies<'a>(all: &[&'a KeptData]) -> BTreeSet<&'a str> {
     let mut by_path = BTreeMap::<_, Vec<&KeptData>>::new();

@@ -50,8 +50,8 @@ pub struct Finding {
     pub siblings: BTreeSet<String>,
 }
 
-/// Finds the data among a container's changes. Returns at most one finding for each directory. No finding lies inside
-/// another, or contains an `ignored` path.
+/// Finds databases and uploads among a container's changed files. Returns at most one finding for each
+/// directory. Findings are never nested, and never contain an `ignored` path.
 #[must_use]
 pub fn find_data(changes: &Changes<'_>, ignored: &BTreeSet<String>) -> Vec<Finding> {
     let is_ignored = |path: &str| is_disposable(ignored, path);

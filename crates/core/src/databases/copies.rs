@@ -67,8 +67,8 @@ impl<'a> DatabaseView<'a> {
         if is_proven { value } else { patroni::as_disconnected(&value) }
     }
 
-    /// Whether a standby is expected to stream from the primary. If such a standby does not stream, the cause
-    /// is inside its container.
+    /// Whether nothing outside a standby's container, such as a degraded node or a full disk, keeps the
+    /// standby from streaming from the primary.
     #[must_use]
     pub fn should_stream(self, copy: CopyId) -> bool {
         let primary_node = self.database.primary().filter(|id| *id != copy).and_then(|id| self.node(id));

@@ -106,8 +106,8 @@ impl DatabaseView<'_> {
                 if database.copies.contains_key(&copy) {
                     let stall = self.stall(copy).map(|reason| format!("{reason}; ")).unwrap_or_default();
                     let repair = if database.is_postgres() && self.should_stream(copy) && stall.is_empty() {
-                        // Keep this time equal to `STALL_SECONDS` in the image's `progress.py`, where the copy
-                        // enforces it.
+                        // Keep these 15 minutes equal to `STALL_SECONDS` in the image's `progress.py`, which
+                        // enforces the timeout.
                         "it is cloned again if it makes no progress for 15 minutes; "
                     } else {
                         ""

@@ -54,7 +54,7 @@ impl DatabaseLink {
 }
 
 impl Login {
-    /// Returns the part of a URL that has the name and the password.
+    /// Returns the login as it appears in a URL: `//name:password@`.
     pub(crate) fn credentials(&self) -> String {
         format!("//{}:{}@", self.name, self.password.0)
     }
@@ -69,7 +69,8 @@ impl Database {
         self.links.keys().flat_map(move |id| self.links_of(*id).map(move |link| (*id, link)))
     }
 
-    /// Returns the password of the role `app` itself. After a rotation, only the database's containers get it.
+    /// Returns the password of the role `app` itself. Applications use it until the first rotation. After
+    /// that, it is replaced by a password that only the database's containers know.
     #[must_use]
     pub fn app_password(&self) -> String {
         let is_issued = *self.valid_generations().start() == 0;

@@ -14,9 +14,11 @@ use crate::model::{
 
 /// How long a deployment waits for a primary to start or stop the lock guard. It is longer than a failover.
 pub(crate) const GUARD_TIMEOUT: Millis = 30_000;
-/// How long each stage of a rehearsal may take. It is fixed, because other projects may wait for the scratch server.
+/// Timeout for each stage of a rehearsal. It is not configurable, because other projects may be waiting for
+/// the same scratch server.
 pub(crate) const SCRATCH_TIMEOUT: Millis = 5 * 60_000;
-/// How long a release command waits for old transactions. It then starts anyway, because it may not need their tables.
+/// How long a release command waits for old transactions to end. It then starts anyway, because it may not
+/// touch the tables that they have locked.
 pub(crate) const TRANSACTION_TIMEOUT: Millis = 60_000;
 
 #[must_use]
@@ -24,7 +26,8 @@ pub fn command_of<'a>(state: &'a ClusterState, deployment: &Deployment) -> Optio
     state.releases.get(&deployment.to)?.spec.release.as_ref()
 }
 
-/// Returns the deployments that a database is rehearsing or guarding.
+/// Returns the deployments whose release command is being rehearsed on this database, or runs under its lock
+/// guard.
 pub fn open_checks(
     state: &ClusterState,
     database: ProjectId,
@@ -124,7 +127,8 @@ pub fn logins(state: &ClusterState, database: &Database, deployment: &Deployment
     database.valid_logins().into_iter().filter(is_used).map(with_replacement).collect()
 }
 
-/// Returns the texts to replace in the variables and secret files of an instance, each with its replacement.
+/// Returns pairs of normal and temporary database credentials, to be substituted in a release command's
+/// variables and secret files. Empty for any other instance.
 pub(crate) fn credentials_of(state: &ClusterState, instance: &Instance) -> Vec<(String, String)> {
     let deployment = instance.deployment.and_then(|id| state.deployments.get(&id));
     let Some(deployment) = deployment.filter(|d| d.command_instance == Some(instance.id)) else {

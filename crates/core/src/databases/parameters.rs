@@ -13,7 +13,8 @@ pub const WAL_LEVEL: &str = "wal_level";
 /// Parameters whose change restarts the copies. The others only need a reload.
 pub const NEED_RESTART: [&str; 2] = [MAX_CONNECTIONS, WAL_LEVEL];
 
-/// Default `max_connections`. It leaves 200 for applications after the reserved connections and the database's own.
+/// Default `max_connections`. After subtracting the reserved connections and those of the database's own
+/// tools, 200 remain for applications.
 const DEFAULT_CONNECTIONS: u64 = 220;
 /// Upper limit for `max_connections`. The shared memory for connections does not shrink with a copy's memory
 /// limit, so it must fit into the smallest allowed copy.
@@ -151,7 +152,8 @@ fn parse_size(text: &str) -> Option<u64> {
     parse_with_unit(text, SIZE_UNITS)
 }
 
-/// Parses an amount with a unit. Only zero may omit it, because the default unit differs between parameters.
+/// Parses an amount with a unit. The unit is required unless the amount is zero, because PostgreSQL's default
+/// unit differs between parameters.
 fn parse_with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let amount = units
         .iter()

@@ -14,8 +14,8 @@ impl<'a> DatabaseView<'a> {
         self.parts().filter(|part| part.pool_node().is_some())
     }
 
-    /// Returns how many connections each pool may open. 15 connections are reserved, and the pools share
-    /// three quarters of the rest.
+    /// Returns how many server connections each pool may open. Of `max_connections`, 15 are reserved, and the
+    /// pools share three quarters of the rest.
     #[must_use]
     pub fn pool_connections(self) -> u64 {
         let nodes: BTreeSet<_> = self.parts().filter_map(DatabasePart::pool_node).collect();

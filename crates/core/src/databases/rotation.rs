@@ -32,8 +32,8 @@ impl DatabaseView<'_> {
         })
     }
 
-    /// Returns the name of a variable that contains one of the passwords. Searches the releases that run or may
-    /// start, and the values of the next deployment.
+    /// Returns the name of a variable that contains one of the passwords. Searches the releases that are
+    /// running or may start, and also the variables that the next deployment would get.
     fn variable_with(self, environment: &Environment, passwords: &[Redacted]) -> Option<String> {
         let state = self.state;
         let id = environment.id;

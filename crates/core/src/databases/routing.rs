@@ -30,7 +30,8 @@ const PRIMARY: &str = "primary";
 const POOL: &str = "pool";
 const REPOSITORY: &str = "backups";
 
-/// Returns the ports in a copy's container that other parts use: for the data, and for Patroni or Sentinel.
+/// Returns the two ports of a copy's container that other parts connect to: the data port, and the port of
+/// Patroni or Sentinel.
 pub(super) fn peer_ports(engine: DatabaseEngine) -> [u16; 2] {
     match engine {
         DatabaseEngine::Postgres => [POSTGRES_PORT, PATRONI_PORT],
@@ -237,7 +238,7 @@ pub(crate) fn services(
         let name = id.to_string();
         let part = copy.session.map(|_| DatabasePart::Copy(*id));
         // Stop routing to a Valkey primary that has lost the leader lock, because it may have lost data in a
-        // restart. Sentinel starts a failover only when the primary is unreachable.
+        // restart. This forces a failover, which Sentinel starts only when the primary is unreachable.
         let is_hidden =
             !database.is_postgres() && database.lock_holder.is_none() && database.followed_copy() == *id;
         services.extend([

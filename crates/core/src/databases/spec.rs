@@ -22,12 +22,13 @@ pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
     ("vector", Some("pgvector")),
 ];
 
-/// Build argument that marks an image as supporting the limits and parameters of Temps 0.16. The mark lets an
-/// update apply the image and the limits in one restart. Waiting for the running copy to report its support
-/// would take two.
+/// Build argument that marks an image as supporting the limits and parameters of Temps 0.16. With this mark,
+/// an update applies the new image and the limits in a single restart. Without it, Temps would have to wait
+/// for the updated copy to report its support, and then restart the copy again.
 const TUNABLE: &str = "TUNABLE";
 
-/// The build argument that differs in each build.
+/// Name of the build argument whose value is unique to each build, so that Docker does not reuse cached
+/// packages.
 pub(super) const BUILD: &str = "BUILD";
 
 pub(crate) fn mark_tunable(source: &mut Source) {
@@ -160,8 +161,8 @@ impl<'a> DatabaseView<'a> {
         })
     }
 
-    /// Returns the oldest program revision among the healthy copies. The reports of other copies may predate the last
-    /// update.
+    /// Returns the oldest program revision among the healthy copies. Unhealthy copies are ignored, because
+    /// their reports may predate the last update.
     pub(super) fn oldest_revision(self) -> Option<u32> {
         let healthy = self.copy_ids().filter(|id| self.database.is_healthy(*id));
         healthy.filter_map(|id| Some(self.report(DatabasePart::Copy(id))?.revision)).min()

@@ -7,7 +7,8 @@ use crate::model::{CopyId, CopyStatus, Database, Millis};
 /// been promoted.
 pub const MAX_SILENCE: Millis = 4_000;
 
-/// Returns how many bytes of a copy's memory the data may use. Snapshots and replication need the rest.
+/// Returns how many bytes of a copy's memory the data may use. The rest is reserved for snapshots and
+/// replication.
 #[must_use]
 pub fn max_data_bytes(memory: u64) -> u64 {
     memory / 2

@@ -19,7 +19,8 @@ pub(super) enum Address {
 #[derive(Clone, Copy)]
 pub(crate) struct Site<'a> {
     pub(crate) state: &'a ClusterState,
-    /// `None` if the environment does not exist yet, while its first deployment is validated.
+    /// The release's environment. `None` while the first deployment is validated, because the environment
+    /// does not exist yet.
     pub(crate) environment: Option<&'a Environment>,
     pub(crate) spec: &'a Spec,
 }

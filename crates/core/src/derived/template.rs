@@ -97,7 +97,8 @@ impl UrlPart {
             Self::Password => password,
             Self::Name => path,
         };
-        // Reject an invalid port. It is the sign of an unencoded `/` in the password, or of a list of hosts.
+        // Reject an invalid port, because it means that the URL was split wrongly: the password has an
+        // unencoded `/`, or the URL lists several hosts.
         let is_valid = port.is_empty() || port.parse::<u16>().is_ok();
         Some(percent_decode_str(encoded).decode_utf8().ok().filter(|_| is_valid)?.into_owned())
     }

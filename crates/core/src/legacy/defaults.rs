@@ -8,7 +8,7 @@
 use crate::model::{ClusterState, Environment, LegacyDefaults, PREVIEW_ENVIRONMENT, Spec};
 use crate::version::LogFormat;
 
-/// An environment, which need not exist yet.
+/// Identifies an environment by name. The environment need not exist yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Target<'a> {
     pub project: &'a str,
@@ -17,8 +17,8 @@ pub struct Target<'a> {
     pub is_preview: bool,
 }
 
-/// Returns whether the environment keeps all defaults of version 0.7. A preview follows its project, so that
-/// a new branch of an existing application does not get different defaults.
+/// Returns whether the environment keeps all defaults of version 0.7. A preview uses its project's defaults,
+/// so that a new branch of an existing application behaves like the application.
 #[must_use]
 pub fn apply_to(state: &ClusterState, target: Target<'_>) -> bool {
     !state.format().is_newer_than_0_7() || mark_of(state, target) == Some(LegacyDefaults::All)
@@ -64,8 +64,9 @@ pub fn route_warnings(spec: &Spec) -> Vec<String> {
     password.into_iter().chain(redirects).map(str::to_owned).collect()
 }
 
-/// Returns the [`route_warnings`] of the release that an environment runs or is about to run. Where it
-/// applies, each warning adds what setting the key, or leaving it unset, would do in this cluster.
+/// Returns the [`route_warnings`] of the release that an environment runs or is about to run. A warning also
+/// says if setting the key would switch the log format, or if leaving it unset would change the behavior at
+/// the next deployment.
 #[must_use]
 pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let id = environment.id;

@@ -75,8 +75,8 @@ impl ApplyContext<'_> {
 
     /// Gives the credentials of older log formats an expiry time on the wall clock.
     fn adopt_wall_expiry(&mut self) {
-        // Use the latest wall-clock time on record. Otherwise a leader whose clock is behind would make all
-        // credentials expire permanently.
+        // Count from the latest wall-clock time on record. If the leader's clock is behind, counting from
+        // that clock would store expiry times in the past, and the credentials would be expired for good.
         let wall_time =
             self.state.events.values().map(|event| event.wall_time).fold(self.wall_time, Millis::max);
         let clock = self.state.clock;

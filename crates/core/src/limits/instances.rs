@@ -9,8 +9,8 @@ use crate::model::{ClusterState, ContainerOptions, Environment, ProcessSpec, Rel
 use crate::routing::links;
 use crate::text;
 
-/// The limit for the variables, secrets, files and options of all instances together. A server holds a copy of them
-/// for each of its instances.
+/// Maximum total size of the variables, secrets, files and options of an environment's instances. They count
+/// once per instance, because a server holds a separate copy for each.
 const MAX_SETTINGS_BYTES: u64 = 64_000_000;
 /// Memory that a string uses in addition to its characters.
 const TEXT_OVERHEAD_BYTES: u64 = 48;

@@ -49,7 +49,7 @@ pub struct Assignment {
     pub failing_environments: BTreeSet<EnvironmentId>,
     /// Images to build on this node.
     pub builds: BTreeMap<DeploymentId, BuildTask>,
-    /// Smoke tests to run now, by the instance in which they run.
+    /// Smoke tests to run now, keyed by the instance in which each runs.
     pub smoke_tests: BTreeMap<InstanceId, SmokeTest>,
     /// Images that other nodes are still storing, and that this node will need.
     pub incoming_images: BTreeMap<DeploymentId, IncomingImage>,
@@ -140,12 +140,13 @@ pub struct InstanceTask {
     pub extra_files: InjectedFiles,
     /// Host names through which the instance reaches other processes and linked projects.
     pub link_names: BTreeSet<String>,
-    /// The `link_names` that refer to the application's own processes. They exist whether or not the application uses
-    /// them.
+    /// The subset of `link_names` that refers to the application's own processes. These names are optional
+    /// because Temps adds them automatically, and the application may never use them.
     pub optional_link_names: BTreeSet<String>,
     /// How long the instance may go without answering any request before timed-out health checks count against it.
     pub max_silence: Millis,
-    /// For a rehearsal, the host names of each database. They lead to its scratch server.
+    /// The host names of each database that must resolve to its scratch server. Set only for the rehearsal of
+    /// a release command.
     pub scratch_hosts: BTreeMap<String, BTreeSet<String>>,
     /// Whether the instance is a part of a managed database, which reaches its node's server through a socket.
     pub is_database: bool,
@@ -257,8 +258,8 @@ fn preview_status(environment: &Environment) -> Option<(EnvironmentId, PreviewSt
     Some((environment.id, PreviewStatus { asleep: environment.status == EnvironmentStatus::Asleep }))
 }
 
-/// Returns the releases whose traffic must be reported for deployments and probations: those that run or may run next,
-/// and any release with earlier traffic reports.
+/// Returns the releases whose traffic nodes must report during deployments and probations. These are the
+/// running releases, the candidates to run next, and any release that already has traffic reports.
 fn monitored_releases(state: &ClusterState) -> BTreeMap<EnvironmentId, BTreeSet<ReleaseId>> {
     let mut monitored = BTreeMap::<_, BTreeSet<_>>::new();
     for d in state.active_deployments() {

@@ -47,9 +47,9 @@ pub(crate) fn competing_builds<'a>(
     others.filter(|other| is_from_source(state, other) == is_from_source(state, deployment))
 }
 
-/// Whether a running build is interrupted in favor of `other`. A preview yields to a permanent environment, and a
-/// project with several builds yields to one with none. Production never yields, nor does a build that is already
-/// storing its image.
+/// Whether the `running` build must be interrupted so that `other` can build. A preview yields to a permanent
+/// environment. A project with several running builds yields to a project with none. Production never yields,
+/// nor does a build that is already storing its image.
 pub(crate) fn must_yield_to(state: &ClusterState, running: &Deployment, other: &Deployment) -> bool {
     let [Some(own), Some(waiting)] = [running, other].map(|d| state.environments.get(&d.environment)) else {
         return false;

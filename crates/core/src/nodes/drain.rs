@@ -294,7 +294,7 @@ fn unreplicated_releases(state: &ClusterState, node: NodeId) -> Vec<ReleaseId> {
     if is_up { releases_only_on(state, node) } else { Vec::new() }
 }
 
-/// Returns an instance's own reason for staying on the node, or `None` if it only waits for its replacement.
+/// Returns why an instance is still on the draining node, or `None` if it only waits for its replacement.
 fn own_wait_reason(state: &ClusterState, instance: &Instance) -> Option<WaitReason> {
     match instance.desired {
         DesiredState::Run if instance.process == RELEASE_PROCESS => return Some(WaitReason::ReleaseCommand),

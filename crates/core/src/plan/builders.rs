@@ -9,9 +9,9 @@ use crate::nodes::eligibility::{Purpose, Requirements};
 use crate::nodes::outage::PRODUCTION;
 use crate::workload::Workload;
 
-/// How long a build waits for the node that has its cache, although another node is idle.
+/// How long a build waits for the busy node that has its cache before it uses an idle node instead.
 const CACHE_WAIT: Millis = 15_000;
-/// How long a build waits before it interrupts one that [must yield](must_yield_to).
+/// How long a queued build waits before it interrupts a running build that [must yield](must_yield_to).
 const INTERRUPT_WAIT: Millis = 30_000;
 
 /// Returns the node that should build a deployment's image now. Production and databases go first, and previews go last.

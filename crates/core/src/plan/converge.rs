@@ -104,8 +104,9 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     if goal.limits.surge == 0 && goal.is_steady() {
         surplus_instances.extend(unhealthy);
     } else {
-        // Remove one unhealthy instance for each ready one, to make room for the next replacement. Keep those that
-        // never became healthy until enough others are ready, because they may only be slow to start.
+        // Remove one unhealthy instance for each replacement that is ready, to make room for the next
+        // replacement. Keep instances that never became healthy until enough others are ready, because they
+        // may only be slow to start.
         unhealthy.retain(|i| i.admitted.is_some() || ready_count >= desired_count);
         let spare_count = (ready_count + unhealthy.len()).saturating_sub(desired_count);
         surplus_instances.extend(in_removal_order(state, goal, unhealthy).into_iter().take(spare_count));

@@ -28,7 +28,8 @@ pub(super) fn plan_databases(state: &ClusterState, now: Millis, plan: &mut Plan)
             let step = next_step(view, now);
             plan.actions.extend(step.map(|step| Action::Database { database: view.database.id, step }));
         });
-        // Reports and timeouts do not change the state's revision, so the planner has to poll.
+        // Poll once a second, because reports and timeouts do not change the state's revision, and so do not
+        // wake the planner.
         plan.schedule_wakeup(now.saturating_add(1_000));
     }
 }
@@ -137,7 +138,8 @@ fn plan_copy(view: DatabaseView<'_>, id: CopyId) -> Option<DatabaseStep> {
     }
     let is_idle = database.lock_holder != Some(id)
         && matches!(database.status_of(id), CopyStatus::Down | CopyStatus::Starting);
-    // Allow a restart after a failed restore of Valkey, because the data may only fit with more memory.
+    // Allow a restart after a failed restore of Valkey, because the restore may succeed with a higher memory
+    // limit.
     let may_need_memory =
         !database.is_postgres() && view.report(part).is_some_and(|report| report.failure.is_some());
     let may_restart = database.copies.len() == 1 && database.settings.copies == 1

@@ -126,8 +126,8 @@ impl<'a> Goal<'a> {
         self.max_instances = self.max_instances.max(self.desired.saturating_add(self.keep_old));
     }
 
-    /// Adapts the goal for an automatic rollback. If the replaced release must not overlap with others, that limit
-    /// still applies.
+    /// Adapts the goal for an automatic rollback. If the release being replaced must not run beside other
+    /// releases, the rollback uses that release's limits.
     pub(super) fn restore(&mut self, state: &ClusterState) {
         let newest = state.release(self.leaving_instances(state).map(|i| i.release).max());
         let exclusive_limits =

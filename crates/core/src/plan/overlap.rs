@@ -28,8 +28,8 @@ pub(super) fn slowly_draining<'a>(
     present_instances.iter().copied().filter(is_slow).take(goal.desired as usize).collect()
 }
 
-/// Whether a node has memory for an instance above the surge limit. If the process sets no `memory`, its usage is
-/// unknown, so a node with a draining instance is refused.
+/// Whether a node has enough memory for an instance above the surge limit. If the process sets no `memory`,
+/// its usage is unknown, so the answer is false for any node that still has one of the draining instances.
 pub(super) fn fits(
     state: &ClusterState,
     goal: &Goal<'_>,

@@ -16,9 +16,11 @@ use crate::model::{
 use crate::rollout::analysis::Analysis;
 use crate::sort;
 
-/// How long a release must answer its requests to show that it works again, or that a rollback has helped.
+/// How long a release must answer requests successfully to count as working, after it has recovered or has
+/// become the target of a rollback.
 const PROOF_TIME: Millis = 10_000;
-/// Longest extension of a probation while requests fail, but too rarely to mark the release as failing.
+/// Maximum time by which a probation is extended if the release fails too many requests to pass, but too few
+/// to be marked as failing.
 const MAX_DOUBT_TIME: Millis = 60_000;
 /// A crash loop is over once no instance has failed for this long after the last restart.
 const CRASH_FREE_TIME: Millis = 60_000;
@@ -27,7 +29,8 @@ const RETRY_PAUSE: Millis = 5 * 60_000;
 /// Number of crashes after which a crash loop is considered persistent. With the restart backoff, this many
 /// crashes take several minutes.
 const LASTING_CRASHES: u32 = 15;
-/// Number of further retries after each alternative has been tried once. The delay doubles before each.
+/// Number of further retries after every candidate release has been tried once. The delay doubles before each
+/// retry.
 const MAX_REPEATS: u32 = 3;
 /// Polling interval for conditions that change with time alone, such as the end of a failover.
 pub(super) const CHECK_INTERVAL: Millis = 1_000;
@@ -157,7 +160,8 @@ pub(super) fn next_retry(
     (repeats <= MAX_REPEATS).then_some((next.id, probation.since.saturating_add(pause)))
 }
 
-/// Whether a failure has outlasted a reboot, a repair or a short outage of a dependency.
+/// Whether a failure has lasted too long to be explained by a reboot, a repair or a short outage of a
+/// dependency.
 fn has_lasted(state: &ClusterState, release: &Release, cause: &Cause, now: Millis) -> bool {
     if let Cause::Traffic { finding } = cause {
         return finding.window >= Some(RETRY_PAUSE);
@@ -201,8 +205,9 @@ fn failure(
         if let Some(late) = active().find(|i| i.observed < ObservedState::Ready) {
             return Some(rollback::missed_deadline(state, release, late));
         }
-        // Wait for a second failed start, because the first may be due to its node. One failed health check is
-        // enough, because repeating it takes too long.
+        // Require two failed starts before blaming the release, because the first may be the node's fault. If
+        // the instance still runs but fails its health check, one failure is enough, because a second attempt
+        // would take too long.
         let failed_starts = failures.map_or(0, |f| f.failed_starts.values().sum::<u32>());
         let is_conclusive = |i: &&&Instance| !i.excused && failed_starts > u32::from(!i.is_active());
         instances.iter().rev().filter(is_conclusive).find_map(|i| rollback::failure_of(release, i))

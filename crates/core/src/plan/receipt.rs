@@ -6,7 +6,8 @@ use crate::command::Action;
 use crate::model::{ClusterState, Deployment, Millis, REPORT_TIMEOUT};
 use crate::routing::acknowledged::is_served_by_all_edges;
 
-/// Maximum age of the final reports. If something else delays the end for longer, the edges are asked again.
+/// Maximum age of the edges' final reports. If the deployment has not ended by then, the edges are asked for
+/// new reports.
 const MAX_REPORT_AGE: Millis = 3 * REPORT_TIMEOUT;
 
 /// Returns whether the deployment may end now. If not, asks the edges for their counts or waits for them.

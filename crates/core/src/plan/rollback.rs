@@ -34,8 +34,8 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
         return release_command_failure(state, deployment, release, now);
     }
     if deployment.phase == Phase::Building {
-        // Report the failure of an early instance only once the image is stored, so that the owner can open the
-        // release with `temps run`.
+        // If an instance that started during the build has failed, report that only once the image is stored.
+        // The user can then investigate the failed release with `temps run`.
         return build_failure(state, deployment, release, now).or_else(|| {
             release.artifact.as_ref().and_then(|_| instance_failure(state, deployment, release, now))
         });
@@ -180,7 +180,7 @@ pub(super) fn missed_deadline(state: &ClusterState, release: &Release, instance:
 /// Slow draining is not the new release's fault, so the deadline is extended by the old instances' drain and
 /// stop time. Each new instance also gets the full timeout, counted from its own start.
 pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<Millis> {
-    // Retried instances do not extend the deadline, or it would never expire.
+    // Do not extend the deadline for retried instances, because repeated retries would postpone it forever.
     let is_retry = |i: &Instance| {
         state.environments.get(&i.environment).is_some_and(|e| e.failures_of(i.release, &i.process).is_some())
     };

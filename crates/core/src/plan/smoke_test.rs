@@ -52,9 +52,9 @@ pub(super) fn hold_step(
     true
 }
 
-/// Returns the processes that are rolled out while the test is pending: the HTTP process, and those that it may
-/// depend on. Returns `None` if no process has to wait. That includes `recreate`, where no old worker may run beside
-/// the new release.
+/// Returns the processes that are rolled out while the test is pending: the HTTP process, and those that it
+/// may depend on. Returns `None` if no process has to wait for the test. With `recreate`, none waits, because
+/// no old worker may run beside the new release.
 pub(super) fn leading_processes<'a>(
     state: &'a ClusterState,
     deployment: &Deployment,

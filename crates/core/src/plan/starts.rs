@@ -10,12 +10,12 @@ use crate::command::Action;
 use crate::model::{ClusterState, DesiredState, Instance, Millis, ObservedState, Reason, ReleaseId};
 use crate::nodes::assignment::instance_grace_period;
 
-/// Extra time for an instance to become healthy after its start period, before another is tried. It doubles with each
-/// failure, so that a slow start eventually succeeds.
+/// Extra time that an instance gets after its start period to become healthy, before it is replaced. The time
+/// doubles with each failure, so that a slow application eventually starts.
 const INITIAL_EXTRA_TIME: Millis = 5_000;
 const MAX_EXTRA_TIME: Millis = 300_000;
-/// How many instances one plan starts for an environment. The next plan follows at once, with the actions of the other
-/// environments.
+/// Maximum number of instances that one plan starts for an environment, so that a large environment does not
+/// delay the others. The next plan follows at once and starts more.
 const MAX_STARTS: usize = 100;
 
 pub(super) fn start_missing_instances(
@@ -97,8 +97,8 @@ fn missing_counts(
     active_instances: &[&Instance],
 ) -> [(Option<ReleaseId>, usize); 3] {
     let old_instances = || active_instances.iter().filter(|i| !goal.is_target(i));
-    // If the old release is failing, replace its missing instances with the new release. Restart the old
-    // release only while the step is holding.
+    // If the old release is failing, give the new release priority over restoring the old release's missing
+    // instances. Those are then restored only while the rollout is holding at a step.
     let is_failing = goal.refill_release.is_some_and(|id| {
         state.verdict(id).is_bad()
             || goal.environment.failures_of(id, goal.process).is_some_and(|f| f.count > 1)
@@ -112,8 +112,8 @@ fn missing_counts(
     } else {
         0
     };
-    // Do not replace an unhealthy instance of a running rollout, because it counts as a failure of the release.
-    // Excused instances are replaced.
+    // Do not replace an unhealthy instance that the current rollout has started, because it must count as a
+    // failure of the release. The exception is an instance whose failure is excused.
     let needs_replacement =
         |i: &Instance| i.is_unhealthy() && (goal.is_steady() || i.excused || i.deployment != goal.deployment);
     let is_kept = |i: &Instance| goal.is_target(i) && !needs_replacement(i) && !should_evict(state, i);
@@ -157,7 +157,8 @@ fn retry_time(goal: &Goal<'_>, release: ReleaseId) -> Millis {
     }
 }
 
-/// Frees capacity by stopping the newest instance that never became healthy. Older ones get more time.
+/// Frees capacity for a new attempt by stopping the newest instance that never became healthy. Older attempts
+/// keep running, in case they are only slow to start.
 fn give_up_attempt(
     goal: &Goal<'_>,
     present_instances: &[&Instance],

@@ -31,8 +31,8 @@ pub(super) fn leave_deployment(
     let Some(failed) = state.releases.get(&deployment.to).filter(|_| state.format().has_verdicts()) else {
         return vec![revert];
     };
-    // Record no verdict while the smoke test is pending. This abandons the release instead of keeping it for
-    // a retry, which would send it traffic untested.
+    // Record no verdict while the smoke test is pending, so that the release is abandoned. A release with a
+    // verdict may be retried, and this one would then get traffic without having passed the test.
     let verdict =
         verdict_for(state, failed, &cause).filter(|_| smoke_test::pending(state, deployment).is_none());
     let mut actions: Vec<_> = verdict.map(|verdict| judge(failed.id, verdict, None)).into_iter().collect();
@@ -52,7 +52,8 @@ pub(super) fn judge(release: ReleaseId, verdict: ReleaseVerdict, cause: Option<C
     Action::Judge { release, verdict, cause }
 }
 
-/// Returns the release that should run after a deployment has failed, which may be the deployment's own.
+/// Returns the release that should run after a deployment has failed. This can be the failed release itself,
+/// if no other release is better.
 fn target_after(
     state: &ClusterState,
     environment: &Environment,
@@ -67,8 +68,9 @@ fn target_after(
     let is_replacing = deployment.kind == DeploymentKind::Deploy && deployment.phase == Phase::Stepping;
     // Go back to the previous release if its instances still run, because that has no risk.
     let still_runs = |r: &Release| is_replacing && routed_instances(state, r).next().is_some();
-    // Also go back to the previous release if it served well but has not passed yet. The last release that
-    // passed may be much older and lack rotated secrets, so it is only a fallback during the probation.
+    // Also go back to the previous release if it has served well, even though it is still unproven. The last
+    // proven release may be much older and lack rotated secrets, so it is used only if this rollback fails
+    // too.
     let has_served_well = |r: &Release| {
         r.verdict == ReleaseVerdict::Unproven
             && Analysis::of_deployment(deployment, &r.spec.rollback).has_sound_baseline()
@@ -85,8 +87,8 @@ fn target_after(
     better.or(Some(failed.id)).filter(|_| deployment.from.is_some() || !is_replacing)
 }
 
-/// Returns the release that should replace a target with the bad verdict `verdict`, if any. With `may_return`, an
-/// alternative that has failed about as badly also qualifies.
+/// Returns the alternative that should replace the current target, whose bad verdict is `verdict`. With
+/// `may_return`, an alternative also qualifies if it has failed about as badly as the target.
 pub(super) fn better_target(
     state: &ClusterState,
     verdict: ReleaseVerdict,
@@ -175,8 +177,8 @@ fn is_duplicate(
     copy.is_some_and(|copy| known.any(|r| r.is_equivalent(&copy)))
 }
 
-/// Whether a rollback to `release` preserves the current release's password, allowlist and volumes. Users
-/// rely on these as soon as the deployment that added them has ended.
+/// Whether a rollback to `release` preserves the current release's password, allowlist and volumes. Losing
+/// them would expose the application or unmount its data.
 fn keeps_protections(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
     let newer = state.release(environment.current).filter(|current| current.origin() > release.origin());
     let Some(current) = newer else { return true };

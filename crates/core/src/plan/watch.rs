@@ -15,8 +15,8 @@ use crate::rollout::visitors;
 /// How long the end of a deployment is delayed to see whether failures persist.
 const VERDICT_TIME: Millis = 12_000;
 
-/// Returns whether the watch period has ended. If the release's requests still fail too often, it goes on
-/// probation instead of passing.
+/// Returns whether the watch period has ended. If the release's requests still fail too often at that point,
+/// the release goes on probation instead of passing.
 pub(super) fn plan_end(
     state: &ClusterState,
     environment: &Environment,

@@ -12,7 +12,8 @@ use crate::{container_data, legacy_defaults};
 
 /// An image of this age probably lacks security updates.
 const OLD_IMAGE_AGE: Millis = 90 * DAY;
-/// How late a job may be queued. This allows for a leader election, and for clock skew between nodes.
+/// How late a scheduled job may be queued before that counts as a problem. This allows for a leader election,
+/// and for clock skew between nodes.
 const SCHEDULE_TOLERANCE: Millis = 10 * 60_000;
 
 pub(super) fn add(list: &mut List<'_>) {
@@ -144,7 +145,8 @@ fn add_job(list: &mut List<'_>, environment: &Environment, name: &str, job: &Job
     }
 }
 
-/// Returns a phrase that follows the owner's name, if the image that an environment runs is old.
+/// Describes the image that an environment runs if it is old, as a phrase to print after the environment's
+/// name.
 pub(super) fn describe_old_image(list: &List<'_>, environment: &Environment) -> Option<String> {
     let built_at = list.state.image_built_at(list.state.live_release(environment)?)?;
     let age = list.clocks.wall_now.saturating_sub(built_at);

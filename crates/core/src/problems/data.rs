@@ -59,7 +59,7 @@ fn add_backups(list: &mut List<'_>) -> BTreeSet<EnvironmentId> {
                 failing_volumes.insert(*id);
                 Kind::VolumeBackupFailing
             }
-            // Skip these, because they are reported among the database's own problems.
+            // Skip failing database backups, because they are reported among the database's own problems.
             (BackupFault::Failing(_), BackupSubject::Postgres(_) | BackupSubject::Valkey(_)) => continue,
         };
         let (owner, label) = match &backup.subject {

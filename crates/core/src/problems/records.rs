@@ -8,7 +8,7 @@ use crate::model::{ClusterState, ProblemNotice, ProblemRecord};
 use crate::plan::waits::{RECOVERY_DELAY, REPORT_DELAY};
 use crate::text;
 
-/// Bounds the size of one log entry. Further changes follow in the next.
+/// Maximum number of record changes in one log entry. Further changes go into the next entry.
 const MAX_CHANGES: usize = 500;
 const MAX_TEXT_CHARS: usize = 500;
 

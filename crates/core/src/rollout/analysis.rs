@@ -22,11 +22,11 @@ use crate::model::{
 /// Pseudo-counts (a statistical prior) that are added to the previous release's counts.
 const PRIOR_COUNTS: Ratio = Ratio { count: 2, total: 40 };
 
-/// A release that fails more than this share of its requests does not pass, however bad its baseline is.
+/// Maximum failure rate with which a release can pass, even if the previous release did worse.
 pub(super) const MAX_PASSING_RATE: u64 = MILLION / 3;
 
-/// If at least this share of the previous release's responses took longer than [`LONG_WAIT`], long waits do not count
-/// as failures.
+/// Threshold for detecting long polling. If at least this share of the previous release's responses took
+/// longer than [`LONG_WAIT`], unanswered requests do not count as failures.
 const LONG_POLL_RATE: u64 = MILLION / 4;
 const LONG_WAIT: Millis = 5_000;
 
@@ -71,7 +71,8 @@ pub(crate) fn record(deployment: &mut Deployment, rules: &RollbackRules, delta: 
     }
 }
 
-/// Whether a canary step is holding, so that the previous release serves as a control group.
+/// Whether the rollout is holding at a canary step. The previous release then serves alongside the new one,
+/// as a control group.
 pub(crate) fn has_control_group(state: &ClusterState, deployment: &Deployment) -> bool {
     let mut instances = state.instances_in(deployment.environment);
     deployment.phase == Phase::Stepping
@@ -152,8 +153,8 @@ impl<'a> Analysis<'a> {
         failure_limit(self.failures(&self.baseline), self.rules, ceiling)
     }
 
-    /// Returns the maximum share of slow responses. It is at least one half, because "slow" is relative to the
-    /// median.
+    /// Returns the maximum share of slow responses. It is at least one half, because "slow" is measured
+    /// against the previous release's median, which half of all normal responses exceed.
     fn max_slow_rate(&self) -> u64 {
         halfway_to_max(with_prior(self.slow_responses(&self.baseline)).rate())
     }

@@ -8,7 +8,7 @@ use crate::model::{
 use crate::text::DRAIN_ADVICE;
 
 const HARM_WARNING_TIME: Millis = 60 * 60_000;
-/// Bounds the search for a warning among the instances of an environment.
+/// Number of an environment's newest instances that are searched for requests that were cut off.
 const RECENT_INSTANCES: usize = 100;
 
 /// Returns the deployment's incidents, and what could not be checked, as sentences without final periods.

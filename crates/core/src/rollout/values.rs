@@ -28,7 +28,8 @@ pub(crate) fn to_keep(
     to: &Release,
 ) -> Variables {
     let mut values = links_to_keep(state, environment, failed, to);
-    // Keep the secrets of a release that is already the target, because an operator has chosen them.
+    // Do not carry over rotated secrets if `to` is already the target, because an operator has chosen its
+    // secrets.
     let is_target = to.id == failed.id || environment.current == Some(to.id);
     if environment.rotated_secrets() == RotatedSecrets::Keep && !is_target {
         values.extend(rotated_secrets(state, environment, to, Some(failed.id)));
@@ -93,7 +94,8 @@ fn links_to_keep(
     failed: &Release,
     to: &Release,
 ) -> Variables {
-    // If an operator has cancelled a change of database, go back to the old database, unless it is no longer linked.
+    // Normally a rollback stays on the newer database. If an operator has cancelled the change of database,
+    // it returns to the old database instead, provided that the old one is still linked.
     let is_cut_off = || find_unlinked(state, environment, &to.variables).is_some();
     let has_moved = |r: &&Release| {
         r.verdict != ReleaseVerdict::Rejected && (r.copy_of.is_some() || state.has_served(r)) || is_cut_off()

@@ -6,7 +6,7 @@
 use super::analysis::{MAX_PASSING_RATE, failure_limit};
 use crate::model::{Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic, Verdict};
 
-/// Number of failures above the limit that is needed to rule out chance. This is used instead of
+/// Number of failures by which the limit must be exceeded, to rule out chance. This is used instead of
 /// `min_requests`, which a quiet site may never reach.
 const MIN_EXCESS: u64 = 4;
 
@@ -42,7 +42,7 @@ pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Mill
 fn failure_ratio(traffic: Traffic) -> Ratio {
     let unserved = traffic.refused.saturating_add(traffic.shed);
     let count = traffic.failed().saturating_add(traffic.app_errors);
-    // Failures can exceed the total, because a stream that is cut off may have been counted as a request before the
-    // deployment.
+    // Raise the total to at least the number of failures. Failures can exceed the requests, because a stream
+    // that is cut off now may have been counted as a request before the deployment.
     Ratio { count, total: traffic.requests.max(count) }.without(unserved)
 }

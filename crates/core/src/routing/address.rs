@@ -75,7 +75,8 @@ pub(crate) fn preview_label(state: &ClusterState, project: &str, environment: &s
     numbered_label(&names, &host).unwrap_or(base_label)
 }
 
-/// Returns the first label of `host` with the lowest numeric suffix that makes it a free name.
+/// Returns the first label of `host` with a numeric suffix, such as `shop-2`. Uses the lowest number that
+/// gives an unused host name.
 pub(crate) fn numbered_label(names: &domains::DomainOwners, host: &str) -> Option<String> {
     let (label, domain) = host.split_once('.')?;
     let stem = label.get(..MAX_STEM_LEN).unwrap_or(label).trim_end_matches('-');

@@ -25,7 +25,7 @@ const WEIGHT_PER_PERCENT: u32 = 27_720;
 /// Cluster-wide inputs for resolving the host names of environments.
 pub(crate) struct HostContext<'a> {
     added_domains: AddedDomains<'a>,
-    /// Wildcard certificates that are scoped to one environment, by the domain after the `*`.
+    /// Wildcard certificates that are scoped to one environment, keyed by the domain after the `*`.
     scoped_wildcards: BTreeMap<&'a str, Vec<&'a Certificate>>,
 }
 
@@ -247,8 +247,9 @@ fn configured_hosts<'a>(
     spec.routes.domains.iter().chain(&spec.routes.options.redirect_from).chain(added)
 }
 
-/// Returns the `Host` header of health checks. If no host is configured, it is the oldest default address. An
-/// application may reject unknown hosts, and must stay healthy when the cluster's domain changes.
+/// Returns the `Host` header of health checks. If no host is configured, uses the oldest default address.
+/// That address survives a change of the cluster's domain, so an application that rejects unknown hosts stays
+/// healthy.
 #[must_use]
 pub fn health_host(
     state: &ClusterState,

@@ -79,7 +79,7 @@ impl<'a> HostClaims<'a> {
         claims.into_iter().map(|(id, _)| *id).filter(is_foreign).collect()
     }
 
-    /// See [`overlapping_hosts`].
+    /// Returns the hosts in `routes` that need another project's consent. See [`overlapping_hosts`].
     pub(crate) fn into_overlaps(
         self,
         project: &'a str,

@@ -180,7 +180,8 @@ pub struct Route {
     /// waiting on such a node is also sent to another node.
     #[serde(rename = "hung", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hung_nodes: BTreeSet<NodeId>,
-    /// See [`RequestLimits::longest_wait`]. A client that leaves sooner has cancelled its request.
+    /// Longest time that a request may wait for its response, from [`RequestLimits::longest_wait`]. If a
+    /// client disconnects sooner, its request counts as cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_wait: Option<Millis>,
 }
@@ -246,7 +247,8 @@ pub struct Options {
     /// volumes or is about to be.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub long_wait: bool,
-    /// See [`RequestLimits::buffer_uploads`].
+    /// Whether the edge reads a request's body before it picks an instance. See
+    /// [`RequestLimits::buffer_uploads`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub buffer_uploads: bool,
 }
@@ -385,7 +387,7 @@ pub struct EdgeReport {
     /// Local instances that are working through a backlog: their latest responses were successful, but late.
     #[serde(rename = "busy", default)]
     pub busy_instances: BTreeSet<InstanceId>,
-    /// Describes the files whose last write has failed, such as the access log.
+    /// Errors of the edge's files, such as the access log, whose last write has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_errors: Option<String>,
     /// Why the edge cannot serve the host names of links, if its table has any.

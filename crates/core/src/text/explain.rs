@@ -18,7 +18,7 @@ pub struct TimelineLine {
 }
 
 crate::named_enum! {
-    /// What the planner has decided about an instance.
+    /// The kind of decision that the planner has made about an instance.
     pub enum DecisionKind {
         Start = "started",
         Withdraw = "withdrawn",

@@ -34,7 +34,8 @@ pub const DISK_FULL: &str = "its disk is full, and nothing new is stored there; 
 pub const TOO_MANY_REFS: &str = "the repository has more than 2000 branches and tags";
 /// The reason for not deploying a ref that has no rule.
 pub const NO_ENVIRONMENT: &str = "no environment matches this ref";
-/// A repeated `temps cluster create` recognizes its first node by this line in `server.toml`.
+/// Comment in `server.toml` that marks the cluster's first node. A repeated `temps cluster create` finds that
+/// node by this line.
 pub const CREATED_MARK: &str = "# `temps cluster create` founded the cluster on this node.";
 /// Like [`CREATED_MARK`], for `--recover`.
 pub const RECOVERED_MARK: &str = "# `temps cluster create` recovered the cluster on this node.";

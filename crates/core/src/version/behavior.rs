@@ -57,7 +57,7 @@ questions! {
     LIFECYCLE_FORMAT {
         /// The state records its log format. In older formats, the state's `version` stays 0.
         is_stored_in_state,
-        /// An environment whose default host name is taken gets a label of its own.
+        /// An environment whose default host name is taken gets a different, unique subdomain.
         has_unique_labels,
         /// A domain may begin with `*.`.
         has_wildcard_domains,
@@ -188,7 +188,7 @@ questions! {
         queues_builds,
         /// A plain variable can serve as a build secret.
         accepts_variables_as_build_secrets,
-        /// Deploying an unchanged release takes effect if no node has its artifact.
+        /// Deploying an unchanged release is not skipped if no node has its artifact any more.
         redeploys_lost_artifacts,
         /// A first release that is live is not cancelled by the next deployment.
         keeps_first_release,
@@ -226,12 +226,12 @@ questions! {
         reports_disk_size,
         /// A drain needs another node with the image's CPU architecture.
         checks_architecture_in_drains,
-        /// A job's schedule can resume after a wrong clock has moved it into the future.
+        /// A job's schedule resumes after a wrong clock has moved its last handled time into the future.
         rewinds_schedules,
         /// Backups of the cluster list the data that can be restored through them, and images are saved
         /// off-site.
         records_backup_contents,
-        /// A restore records the volume backups that the state lacks.
+        /// A restore records the volume backups that it finds in storage but that the state does not list.
         records_found_backups,
         /// Nodes report data outside `[volumes]`, and deployments warn about volumes that they unmount.
         reports_unsaved_data,
@@ -271,7 +271,8 @@ questions! {
         /// Drains wait for requests that are configured as long, and are shortened in fewer cases. A busy
         /// instance does not count as failed.
         protects_long_requests,
-        /// The sessions of a release command that times out are ended, and the primary's notes are kept.
+        /// If a release command times out, its database sessions are terminated, and the details that the
+        /// primary reports are stored with the deployment.
         closes_timed_out_commands,
         /// A deployment retries the failed certificate orders of its names.
         retries_certificates_early,

@@ -35,7 +35,8 @@ pub fn newest_feature(source: &Source, spec: &Spec) -> Feature {
 }
 
 impl Feature {
-    /// Keeps the newest of the used features. Each row is `(is_used, log format, name)`.
+    /// Records the newest feature among the rows that the release uses. Each row is `(is_used, log format,
+    /// name)`.
     fn consider<const N: usize>(&mut self, rows: [(bool, u16, &'static str); N]) {
         for (is_used, format, name) in rows {
             if is_used && format > self.format {

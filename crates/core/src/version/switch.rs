@@ -28,8 +28,8 @@ pub fn switch_before(state: &ClusterState, entry: &Entry) -> Result<Option<Entry
             ),
         });
     }
-    // Try the command on a copy of the state first. Even a refused entry in the new format would keep older versions
-    // from reading the log.
+    // Try the command on a copy of the state first, so that a refused command does not switch the format.
+    // Even a refused entry in the new format would keep older versions from reading the log.
     if let Outcome::Rejected(rejection) = apply(&mut state.clone(), state.index + 1, entry).outcome {
         return Err(rejection);
     }

@@ -40,7 +40,8 @@ impl fmt::Display for VolumeUser {
 }
 
 impl InstanceTask {
-    /// Whether this is a command that must stop as soon as its environment has a [`volume_user`].
+    /// Whether this task is a command that only borrows the volumes. It must stop as soon as its environment
+    /// has a [`volume_user`].
     #[must_use]
     pub fn borrows_volumes(&self) -> bool {
         self.instance.id == STANDALONE_INSTANCE && self.instance.deployment.is_some()

@@ -1,4 +1,5 @@
-//! Runs a pool on each node with clients, and replaces those that have an old image.
+//! Runs a connection pool on each node that has clients of the database, and replaces pools that have an old
+//! image.
 
 use std::collections::BTreeSet;
 
@@ -35,8 +36,8 @@ fn is_unused(view: DatabaseView<'_>, pool: DatabasePart, clients: &[&Instance]) 
     }
 }
 
-/// Starts the successor of an outdated pool, and retires the old pool once the successor is ready. A pool sends its
-/// first report when it accepts connections.
+/// Starts the successor of an outdated pool, and retires the old pool once the successor is ready. The
+/// successor's first report shows that it is ready, because a pool reports only once it accepts connections.
 fn replace(view: DatabaseView<'_>) -> Option<DatabaseStep> {
     // Do not replace pools during a switchover, because a pool that is starting would delay pausing the
     // clients.

@@ -82,7 +82,8 @@ fn suggested_rollback(state: &ClusterState, environment: &Environment) -> Option
     let releases = targets.filter_map(|id| Some((id, state.releases.get(&state.deployments.get(&id)?.to)?)));
     releases
         .filter(|(_, r)| r.id != current.origin() && !is_same(state, r, current, RotatedSecrets::Keep))
-        // Among the bad releases, prefer a rejected one. It may work, but only an operator can bring it back.
+        // Among the bad releases, prefer one that an operator has rejected. It may well work, and Temps never
+        // returns to it automatically.
         .min_by_key(|(_, release)| (release.verdict.is_bad(), release.verdict != ReleaseVerdict::Rejected))
         .map(|(id, _)| id)
 }

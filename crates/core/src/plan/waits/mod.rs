@@ -44,7 +44,8 @@ pub fn of_nodes(state: &ClusterState, now: Millis) -> Vec<Wait> {
     complete(state, now, &mut plan)
 }
 
-/// Takes the waits out of a plan, fills in when each began, and marks the overdue ones as problems.
+/// Removes the waits from a plan and returns them. Fills in each wait's start time, and marks overdue waits
+/// as problems.
 fn complete(state: &ClusterState, now: Millis, plan: &mut Plan) -> Vec<Wait> {
     let mut waits = std::mem::take(&mut plan.waits);
     sort::by(&mut waits, |a, b| a.subject.cmp(&b.subject));

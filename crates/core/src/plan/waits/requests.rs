@@ -6,7 +6,8 @@ use crate::plan::Plan;
 use crate::text;
 use crate::waits::{Wait, WayOut};
 
-/// How long after a release goes live the nodes may still report its predecessor's failures.
+/// How long failing requests are ignored after a release goes live, because nodes may still be reporting
+/// failures of the previous release.
 const REPORT_LAG: Millis = 90_000;
 
 /// Returns the live nodes whose edges keep seeing the environment's requests fail, each with its failure

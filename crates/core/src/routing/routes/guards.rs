@@ -23,7 +23,7 @@ pub(super) struct Guards<'a> {
 pub(super) struct Ownership<'a>(Vec<(&'a str, BTreeSet<String>)>);
 
 impl Ownership<'_> {
-    /// Returns for each release whether it owns a route.
+    /// Returns for each release whether its hosts and path prefix cover the given route.
     pub(super) fn of_route(&self, host: &str, prefix: &str) -> Vec<bool> {
         self.0
             .iter()
