@@ -29,9 +29,9 @@ enum TopCommand {
     Dev(IgnoredArgs),
     /// Run a cluster node (needs the full program for Linux)
     Server(IgnoredArgs),
-    /// Bring a lost cluster back on this machine (needs the full program for Linux)
+    /// Recover a lost cluster on this machine (needs the full program for Linux)
     Recover(IgnoredArgs),
-    /// Hold a node's virtual IPs (needs the full program for Linux)
+    /// Assign the cluster's virtual IPs to this machine (needs the full program for Linux)
     #[command(hide = true)]
     AddressHelper(IgnoredArgs),
     #[command(flatten)]

@@ -45,7 +45,7 @@ enum BackupsCommand {
     },
     /// Schedule backups to an S3 bucket or a directory
     Add(Box<destinations::AddArgs>),
-    /// Back up all volumes, databases and images to a destination, now and in future
+    /// Make a destination the default for backups of all existing and future volumes, databases and images
     #[command(
         after_help = "Volumes and databases that name another destination keep it. The key of a bucket must be allowed to read,\n\
         list, write and delete. Databases need a bucket with an https:// endpoint.\n\nExample:\n  temps backups protect offsite"
@@ -56,7 +56,7 @@ enum BackupsCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// List backup destinations, and what would be lost now (the default)
+    /// List backup destinations, and the data that a failure would lose right now (the default)
     #[command(visible_alias = "ls")]
     List,
     /// Save a backup to a destination now
@@ -71,7 +71,8 @@ enum BackupsCommand {
         /// The destination name
         name: String,
     },
-    /// Check that a backup is intact and from the cluster of a recovery key, and show its contents
+    /// Check that a backup is intact and belongs to the same cluster as the recovery key, and show its
+    /// contents
     #[command(
         after_help = "Nothing is sent to the cluster.\n\nExample:\n  temps backups check cluster.age --key-file recovery.key"
     )]

@@ -193,7 +193,7 @@ async fn create(
     Ok(code)
 }
 
-/// Creates a database and waits until it is ready, without printing it.
+/// Creates a database and waits until it is ready. Does not print the database's details.
 pub(super) async fn create_and_wait(
     console: &mut Console,
     request: &CreateDatabaseRequest,

@@ -64,7 +64,7 @@ pub enum DeploymentsCommand {
         /// How long to wait; the deployment continues after a timeout
         #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_duration)]
         timeout: Duration,
-        /// Return as soon as the release is live; the cluster keeps watching it
+        /// Return as soon as the release is live; the cluster continues to monitor it
         #[arg(long)]
         until_live: bool,
     },
@@ -124,7 +124,7 @@ pub enum DeploymentsCommand {
         #[arg(value_name = "ID", value_parser = parse_deployment_number)]
         number: u64,
     },
-    /// Skip the current step's hold, or keep a release that is being watched
+    /// Skip the wait at the current rollout step, or accept a live release that is still being monitored
     #[command(
         after_help = "After the last step, this ends the watch period or the probation of the deployment's release. The release\n\
         then counts as good, and is not rolled back automatically. `temps status --check` still reports failing requests."
@@ -133,7 +133,7 @@ pub enum DeploymentsCommand {
         /// The deployment number
         #[arg(value_name = "ID", value_parser = parse_deployment_number)]
         number: u64,
-        /// Skip all remaining holds
+        /// Skip the waits at all remaining rollout steps
         #[arg(long)]
         all: bool,
     },
@@ -147,7 +147,7 @@ pub enum DeploymentsCommand {
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct NoRollbackArgs {
-    /// Keep the release once it is live, even if it fails
+    /// Do not roll back automatically if the release fails after it has gone live
     #[arg(long)]
     no_rollback: bool,
 }

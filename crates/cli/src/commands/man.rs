@@ -55,7 +55,7 @@ fn write_pages(command: &clap::Command, directory: &Path) -> Result<(), Failure>
 /// Writes one page, replacing any existing file or symlink without following the link.
 fn write_file(directory: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
     fs::create_dir_all(directory)?;
-    // Skip the syncs, which would take seconds for all pages on a slow disk.
+    // Skip fsync, because syncing every page would take seconds on a slow disk.
     AtomicWrite { mode: FileMode::WorldReadable, durability: Durability::None, ..AtomicWrite::default() }
         .write(&directory.join(name), text)
 }

@@ -55,7 +55,7 @@ pub enum Commands {
     Import(projects::import::ImportArgs),
     /// Deploy a directory or an image without downtime
     Deploy(deployments::deploy::DeployArgs),
-    /// Roll back to the previous release, or to that of an earlier deployment
+    /// Roll back to the previous release, or to the release of an earlier deployment
     #[command(
         after_help = "Examples:\n  temps rollback -p my-app\n  temps rollback -p my-app --to 42 -y\n\n\
         A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded. \
@@ -320,7 +320,7 @@ impl Console {
         }
     }
 
-    /// Replaces the client of the current context for the rest of the command.
+    /// Uses `client` instead of the current context's client for the rest of the command.
     fn use_client(&mut self, client: Client) {
         self.client = OnceCell::from(client);
     }

@@ -35,7 +35,7 @@ pub enum NodesCommand {
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Install Temps on machines through SSH, and let them join
+    /// Install Temps on machines through SSH, and join them to the cluster
     Add(Box<add::AddArgs>),
     /// Install a new version of Temps through SSH, one node at a time
     Upgrade(Box<upgrade::UpgradeArgs>),
@@ -88,8 +88,8 @@ const REMOVE_HELP: &str = "A node that is up must be drained first. A lost node 
 
 pub(super) async fn run(console: &mut Console, command: NodesCommand) -> Result<Code, Failure> {
     let mut nodes = Vec::new();
-    // Do not fetch the nodes for `add` and `upgrade`, because these commands may reach the cluster only
-    // through SSH.
+    // Do not fetch the nodes for `add` and `upgrade`, because the cluster may be reachable only through the
+    // SSH tunnels that these commands open later.
     if !matches!(command, NodesCommand::Add(_) | NodesCommand::Upgrade(_)) {
         nodes = fetch_nodes(&console.client()?).await?;
         known_nodes::cache_endpoints(console, &nodes);

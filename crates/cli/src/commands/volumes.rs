@@ -34,16 +34,16 @@ pub enum VolumesCommand {
         #[arg(short, long, value_name = "NAME")]
         environment: Option<String>,
     },
-    /// Show an application's volumes, their backups, and the last backups, restores and moves
+    /// Show an application's volumes and their backups, and its recent backup, restore and move operations
     Show(Target),
     /// Back up an application's volumes now
     Backup(TaskArgs),
-    /// Restart an application with a backup of its volumes; the current volumes are kept
+    /// Restore an application's volumes from a backup and restart it; the current volumes are kept
     Restore {
         /// The ID of a backup, from `temps volumes show` [default: the newest]
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
-        /// The node for the restored volumes [default: their own node if it is available]
+        /// The node to restore the volumes to [default: their current node, if it is available]
         #[arg(long, value_name = "NODE")]
         to: Option<String>,
         #[command(flatten)]
@@ -61,26 +61,27 @@ pub enum VolumesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Restart an application with the data that was kept from a removed container; the current volumes are kept
+    /// Restart an application with the data that a removed container left behind. The application's current
+    /// volumes are not deleted
     Adopt(kept::AdoptArgs),
     /// Cancel the running backup, restore or move
     Cancel(Target),
     /// Permanently delete volumes that are not in use
     #[command(visible_alias = "remove")]
     Rm {
-        /// Their IDs from `temps volumes list`, such as v3
+        /// The volume IDs from `temps volumes list`, such as v3
         #[arg(value_name = "ID", required = true, value_parser = parse_id)]
         volumes: Vec<u64>,
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Print the password with which restic opens the backups
+    /// Print the restic password of the volume backups
     Key {
-        /// Print the password with this ID, which is 0 for the first [default: the current one]
+        /// The ID of the password to print; the first password has ID 0 [default: the current password]
         #[arg(long, value_name = "ID")]
         id: Option<u64>,
     },
-    /// Change the password of all backups of volumes
+    /// Change the password of all volume backups
     RotateKey(key::RotateArgs),
 }
 
@@ -88,7 +89,7 @@ pub enum VolumesCommand {
 pub struct TaskArgs {
     #[command(flatten)]
     target: Target,
-    /// Return as soon as the work has begun
+    /// Return as soon as the operation has started
     #[arg(long)]
     detach: bool,
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::quoting_hint;
 
-/// Maximum total size of what a file's references expand to. An environment cannot hold more.
+/// Maximum total size of the text that a file's references expand to. An environment's variables cannot be
+/// larger than this anyway.
 pub(super) const MAX_EXPANDED_BYTES: usize = 1 << 20;
 /// Maximum nesting depth of defaults, as in `${A:-${B:-c}}`.
 const MAX_DEPTH: usize = 32;
@@ -48,7 +49,8 @@ pub(super) fn expand(
 
 enum Problem<'a> {
     Undefined(&'a str),
-    /// An undefined name without braces. The error omits the name, because it may be the rest of a password.
+    /// A `$NAME` reference to an undefined variable. The error omits the name, because the text may really be
+    /// part of a password that contains `$`.
     UndefinedWord,
     /// A `$` that starts no reference.
     Dollar,

@@ -9,7 +9,8 @@ pub struct GlobalArgs {
     /// Cluster context to use; see `temps context list` [env: TEMPS_CONTEXT]
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// Node to connect to instead of the context's nodes; several are tried in order [env: TEMPS_ENDPOINTS]
+    /// Node to connect to instead of the context's nodes. If you give several, they are tried in order
+    /// [env: TEMPS_ENDPOINTS]
     #[arg(long = "endpoint", global = true, value_name = "HOST:PORT", value_delimiter = ',')]
     pub endpoints: Vec<String>,
     /// Print the result as JSON: one object, or one event per line while watching

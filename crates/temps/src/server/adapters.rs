@@ -119,7 +119,8 @@ impl Artifacts for ArtifactAdapter {
     }
 
     fn scratch_file(&self, bytes: u64) -> io::Result<std::fs::File> {
-        // Let a delta use at most a third of the free space, because deltas are only an optimization.
+        // Let a delta file use at most a third of the free disk space. Deltas only speed up transfers, so
+        // they are not worth filling the disk for.
         let space = self.store.check_space(bytes.saturating_mul(3));
         space.map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
         self.store.scratch_file()

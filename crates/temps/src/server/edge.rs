@@ -154,8 +154,8 @@ pub(super) fn listens_on_ip_predicate(
     }
 }
 
-/// Hashes the executable's size and modification time together with its arguments and the node's certificate,
-/// which an edge reads only when it starts.
+/// Computes a fingerprint that changes whenever the edge needs a restart. It covers the executable's size and
+/// modification time, the arguments, and the node's certificate, which an edge reads only at startup.
 fn compute_fingerprint(program: &Path, args: &[OsString], cert_pem: &str) -> Result<u64> {
     let metadata = std::fs::metadata(program).context("cannot stat the current executable")?;
     let mut digest = Sha256::new().chain_update(metadata.len().to_be_bytes());
@@ -200,7 +200,8 @@ pub(super) async fn replace_if_outdated(
     Ok(())
 }
 
-/// Checks that an edge with `fingerprint` keeps reporting. Never returns.
+/// Periodically checks that the edge responds and has the expected `fingerprint`, and records any problem in
+/// the node's task status. Never returns.
 pub(super) async fn monitor(
     ledger: Arc<dyn Ledger>,
     mut reports: watch::Receiver<EdgeReport>,

@@ -32,7 +32,8 @@ fn rotate_if_large(path: &Path) -> io::Result<()> {
     if path.metadata().is_ok_and(|file| file.len() > MAX_BYTES) {
         fs::rename(path, path.with_extension("log.1"))?;
     }
-    // Reopen the file if it was renamed, which the other edge may do during a handover.
+    // Reopen the file if it was renamed. During a handover two edge processes run, and the other one may have
+    // rotated the log.
     if !is_stderr(path) {
         let file = OpenOptions::new().create(true).append(true).open(path)?;
         dup2_stdout(&file)?;

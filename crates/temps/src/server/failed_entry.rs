@@ -1,4 +1,4 @@
-//! Stops the server at a log entry that it cannot apply, and notifies the operators.
+//! Stops the server and notifies the operators when a log entry cannot be applied.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -41,8 +41,9 @@ pub(crate) use runtime::clean_up;
 const NEWER_DATA_EXIT_CODE: u8 = 10;
 /// How long the node's tasks may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The allocator keeps megabytes for each thread until it exits. Idle threads take turns at periodic tasks, so with a
-/// longer time those of a burst would never exit.
+/// How long an idle thread lives. Keep this short, because the allocator holds megabytes per thread. Idle
+/// threads take turns at periodic tasks, so with a longer timeout the extra threads from a burst of work
+/// would never exit.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(200);
 
 /// Run a cluster node.
@@ -73,11 +74,12 @@ pub(crate) struct ServerArguments {
     /// contact no other machines.
     #[arg(long, hide = true, requires = "restore")]
     trial: bool,
-    /// Recover as the cluster's only node after all other nodes were permanently lost; takes the names of all
-    /// lost nodes.
+    /// The names of all other nodes, if they are permanently lost. This node then recovers as the cluster's
+    /// only node.
     #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with_all = ["bootstrap", "join", "restore"])]
     without: Vec<String>,
-    /// Record that this node skips the log entry that it cannot apply, and exit; needed on each node that stops there.
+    /// Mark a log entry that this node cannot apply as skipped, and exit. Run this on every node that stops
+    /// at that entry.
     #[arg(long, value_name = "INDEX", conflicts_with_all = ["bootstrap", "join", "restore", "without"])]
     skip_entry: Option<u64>,
     /// The node's name; defaults to the host name.

@@ -1,5 +1,6 @@
 //! Notifies the service manager when the node is ready (systemd's `Type=notify`), so that a rolling start or
-//! upgrade knows when to move on to the next node. Afterwards, feeds its watchdog.
+//! upgrade knows when to move on to the next node. Afterwards, sends regular pings to the service manager's
+//! watchdog.
 
 use std::ffi::OsStr;
 use std::io;

@@ -17,7 +17,8 @@ use crate::timeline;
 
 /// Number of entries fetched per request during verification.
 const PAGE_SIZE: u32 = 1_000;
-/// Maximum length of an entry's object in the table, because one long value would widen all rows.
+/// Maximum length of the text in the table's object column. Without a limit, one long value would widen all
+/// rows.
 const MAX_OBJECT_CHARS: usize = 200;
 
 #[derive(Clone, Debug, clap::Args)]

@@ -27,7 +27,7 @@ pub struct LoginArgs {
     /// Cluster nodes, tried in order
     #[arg(required = true, value_name = "HOST:PORT")]
     endpoints: Vec<String>,
-    /// The token; other users of this machine may see it while the command runs
+    /// The API token. Other users of this machine may see it in the process list while the command runs
     #[arg(long, value_name = "TOKEN")]
     token: Option<SecretArg>,
     /// Read the token from stdin

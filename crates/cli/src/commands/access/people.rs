@@ -67,7 +67,7 @@ pub enum PeopleCommand {
         `temps people set NAME --reset-password`. Tokens are not affected."
     )]
     RequireSecondFactor {
-        /// Make the second factor optional again
+        /// Make the authenticator app optional again
         #[arg(long)]
         off: bool,
     },

@@ -45,12 +45,14 @@ pub(super) struct AddArgs {
     every: Duration,
     #[command(flatten)]
     bucket: BucketArgs,
-    /// The key cannot read, and you keep another one for a recovery. Volumes, databases and images cannot use it
+    /// Declare that the access key can write but not read. You need another key for a recovery, and the
+    /// destination cannot store volumes, databases or images
     #[arg(long)]
     write_only: bool,
 }
 
-// Flags for connecting to a bucket. This is not a doc comment, which would replace the command's help text.
+// Flags for connecting to a bucket. Do not make this a doc comment, because clap would use it as the
+// command's help text.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct BucketArgs {
     /// S3 endpoint URL, for providers other than AWS

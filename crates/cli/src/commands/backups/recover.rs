@@ -1,5 +1,5 @@
-//! `temps recover`: follows the recovery of a cluster, after the full program has started its first node on this
-//! machine.
+//! `temps recover`: reports the progress of a cluster's recovery. The `temps` crate supplies the code that
+//! starts the cluster's first node on this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const BLOCKED_PATIENCE: Duration = Duration::from_secs(20);
 const REPEAT_ADVICE: &str = "to continue, repeat this command";
 
-/// Bring a lost cluster back on this machine, from its backups
+/// Recover a lost cluster on this machine from its backups
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "Run this on a new machine with Docker and with `advertise` in its server.toml. It finds the newest backup, starts the\n\
@@ -39,7 +39,7 @@ const REPEAT_ADVICE: &str = "to continue, repeat this command";
     --key-file recovery.key\n  sudo temps recover --from /mnt/backups --key-file recovery.key --rehearse"
 )]
 pub struct RecoverArgs {
-    /// s3://BUCKET/PREFIX or a directory, as it was given to `temps backups add`
+    /// The backup destination, as given to `temps backups add`: s3://BUCKET/PREFIX or a directory
     #[arg(long, value_name = "DESTINATION")]
     from: String,
     #[command(flatten)]
@@ -50,7 +50,8 @@ pub struct RecoverArgs {
     /// File name of the cluster's backup in the destination; defaults to the newest
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Practise beside the real cluster: write to no destination, take no address, run no job, and notify nobody
+    /// Practise a recovery while the real cluster keeps running. The rehearsal does not write to backup
+    /// destinations, take over public addresses, run jobs or send notifications
     #[arg(long)]
     rehearse: bool,
     /// The node's configuration file; defaults to /etc/temps/server.toml
@@ -72,7 +73,8 @@ pub struct RecoveryRequest {
     pub config: Option<PathBuf>,
 }
 
-/// Runs the command. `start_node` receives a function that prints progress, and returns an admin client for the node.
+/// Runs `temps recover`. The `start_node` callback starts the first node and returns an admin client for it.
+/// `start_node` is passed a function for printing progress.
 pub async fn recover(
     args: RecoverArgs,
     globals: GlobalArgs,
@@ -100,7 +102,7 @@ pub async fn recover(
     .await
 }
 
-/// Prints the progress until everything is recovered, or until the rest needs an operator.
+/// Prints progress until everything is recovered, or until the remaining items need an operator's help.
 async fn follow(console: &mut Console, client: &Client) -> Result<RecoveryReport, Failure> {
     let (mut printed, mut retried, mut working_at) = (BTreeMap::new(), BTreeSet::new(), Instant::now());
     loop {

@@ -68,8 +68,8 @@ pub(in crate::commands) fn default_file(settings: &Settings, name: &str) -> Path
     settings.paths.config.with_file_name(format!("recovery-{name}.key"))
 }
 
-/// Creates the cluster's recovery key if it has none, and returns whether it did. Reuses an existing file, which an
-/// interrupted call may have written.
+/// Creates the cluster's recovery key if it has none, and returns whether it did. If the key file already
+/// exists, uses the key in that file, because an interrupted call may have written it.
 pub(in crate::commands) async fn create_if_missing(
     console: &mut Console,
     file: &Path,

@@ -28,7 +28,7 @@ pub trait Destination {
     fn location(&self) -> String;
     /// Lists the files in `dir` whose names begin with `start`. `dir` must be empty or end with a slash.
     fn files(&self, dir: &str, start: &str) -> impl Future<Output = Result<Vec<StoredObject>, String>>;
-    /// Returns `None` if there is no such file.
+    /// Downloads the file `key`. Returns `None` if there is no such file.
     fn read(&self, key: &str, max_bytes: usize) -> impl Future<Output = Result<Option<Vec<u8>>, String>>;
 }
 
@@ -75,7 +75,8 @@ impl<D: Destination> BackupSearch<'_, D> {
     /// Returns the backup with this name, or else the cluster's newest.
     ///
     /// # Errors
-    /// Fails if there is none, if a file cannot be downloaded, or if the user must choose.
+    /// Fails if no backup is found, if a file cannot be downloaded, or if it is unclear which backup is the
+    /// right one, so that the user must name it.
     pub async fn find(&mut self, name: Option<&str>) -> Result<FoundBackup, String> {
         let (location, files) = (self.destination.location(), self.list().await?);
         if let Some(name) = name {
@@ -125,8 +126,8 @@ impl<D: Destination> BackupSearch<'_, D> {
         Ok(self.scan(&files).await?.newest.filter(|found| found.header.created_at > chosen.created_at))
     }
 
-    /// Reads the files in reverse name order. Skips a file if its name shows neither a later time nor a later
-    /// era than the backups found so far.
+    /// Reads the files in reverse name order. To save downloads, reads a file only if its name shows a later
+    /// time or a later era than the backups found so far.
     async fn scan(&mut self, files: &[StoredObject]) -> Result<Scan, String> {
         let mut scan = Scan::default();
         for StoredObject { name, bytes, .. } in files.iter().rev() {

@@ -11,7 +11,8 @@ use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::Table;
 
-/// Limits for the text output. The JSON output has more statements, and longer excerpts of them.
+/// Maximum number of SQL statements in the text output. The JSON output has more statements, and longer
+/// excerpts of them.
 const MAX_STATEMENTS: usize = 5;
 const MAX_STATEMENT_CHARS: usize = 80;
 

@@ -26,12 +26,12 @@ pub enum DatabasesCommand {
         after_help = "Examples:\n  temps databases create shop-db --for shop --pool\n  temps databases create queue --engine valkey --for shop"
     )]
     Create {
-        /// The name, which is also the database's project and host name
+        /// The database's name, which is also used as its project name and host name
         database: String,
-        /// The kind of database; Valkey serves the clients of Redis
+        /// The database engine; Valkey is compatible with Redis clients
         #[arg(long, value_name = "NAME", default_value = "postgres", value_parser = DatabaseEngine::ALL.map(DatabaseEngine::name))]
         engine: String,
-        /// Let Valkey evict keys when it is full, and keep no files or backups
+        /// Run Valkey as a cache: it evicts keys when memory is full, and has no files or backups
         #[arg(long)]
         cache: bool,
         #[command(flatten)]
@@ -49,7 +49,7 @@ pub enum DatabasesCommand {
         /// The database's name
         database: String,
     },
-    /// Let an application reach a database, and give it the URL as a secret
+    /// Allow an application to connect to a database, and give the application the URL as a secret
     Link {
         /// The database's name
         database: String,
@@ -69,11 +69,11 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Print the URL, with the password, that linked applications use
+    /// Print the connection URL that linked applications use, including the password
     Url {
         /// The database's name
         database: String,
-        /// Use a login that can only read
+        /// Use a read-only login
         #[arg(long)]
         read_only: bool,
     },
@@ -89,7 +89,7 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Run this machine's psql or valkey-cli on a database, or open a local port for other tools
+    /// Connect to a database with this machine's psql or valkey-cli, or open a local port for other tools
     #[command(
         after_help = "Examples:\n  temps databases connect shop-db -- -c 'select count(*) from orders'\n  temps databases connect shop-db --port 5433"
     )]
@@ -99,14 +99,14 @@ pub enum DatabasesCommand {
         /// Listen on this port of 127.0.0.1 until Ctrl-C, and print the URL; 0 picks a free port
         #[arg(long, conflicts_with = "client_args")]
         port: Option<u16>,
-        /// Use a login that can only read
+        /// Use a read-only login
         #[arg(long)]
         read_only: bool,
         /// Arguments for psql or valkey-cli
         #[arg(last = true, value_name = "ARGUMENT")]
         client_args: Vec<String>,
     },
-    /// Load a dump, or copy or follow another server's database; a failure changes nothing
+    /// Import a dump file or another server's database. If the import fails, nothing is changed
     #[command(after_help = "Examples:\n  temps databases import shop-db shop.dump\n  \
         printenv OLD_URL | temps databases import shop-db --from - --follow")]
     Import(ImportArgs),
@@ -116,9 +116,9 @@ pub enum DatabasesCommand {
     Export {
         /// The database's name
         database: String,
-        /// A new file; - for stdout
+        /// The output file, which must not exist yet; - for stdout
         file: PathBuf,
-        /// Write SQL instead; the default for a file named *.sql
+        /// Write plain SQL. This is the default for a file named *.sql
         #[arg(long)]
         sql: bool,
     },
@@ -129,7 +129,7 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Create a new database with the data that another one had at a given time
+    /// Restore a database to a point in time, as a new database
     #[command(
         after_help = "Examples:\n  temps databases restore shop-db --to '2026-12-17 14:05' --as shop-db-2\n  \
         temps databases restore shop-db --as shop-db-preview --copies 1 --for shop -e preview"
@@ -137,7 +137,8 @@ pub enum DatabasesCommand {
     Restore {
         /// The database whose backups are read; it is not changed
         database: String,
-        /// A local time, a time with an offset, or a duration such as '10m ago' [default: the latest]
+        /// The time to restore to: a local time, a time with a UTC offset, or a relative time such as '10m
+        /// ago' [default: the latest]
         #[arg(long, value_name = "TIME")]
         to: Option<String>,
         /// The name of the new database
@@ -150,11 +151,11 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Make a standby the primary, without losing a write
+    /// Promote a standby to primary without losing any writes
     Switch {
         /// The database's name
         database: String,
-        /// A copy or its node [default: the synchronous standby]
+        /// The copy that becomes the primary, or the node that it runs on [default: the synchronous standby]
         #[arg(long, value_name = "COPY")]
         to: Option<String>,
         #[command(flatten)]
@@ -162,7 +163,7 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Change a database's options; without any, install the newest minor version
+    /// Change a database's options. If no option is given, install the newest minor version
     Update {
         /// The database's name
         database: String,
@@ -173,11 +174,11 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Force a copy to become the primary when there is none; confirmed writes may be lost
+    /// Force a copy to become the primary of a database that has no primary; committed writes may be lost
     Promote {
         /// The database's name
         database: String,
-        /// A copy or its node
+        /// The copy that becomes the primary, or the node that it runs on
         copy: String,
         #[command(flatten)]
         wait: WaitArgs,
@@ -202,41 +203,43 @@ pub struct LinkArgs {
     /// The application's environment; `preview` for all its previews [default: production]
     #[arg(short, long, value_name = "NAME", requires = "project")]
     pub(super) environment: Option<String>,
-    /// The secret that gets the URL [default: DATABASE_URL, or REDIS_URL for Valkey]
+    /// Name of the secret that holds the URL [default: DATABASE_URL, or REDIS_URL for Valkey]
     #[arg(long, value_name = "NAME", requires = "project")]
     pub(super) variable: Option<String>,
-    /// Connect through PgBouncer in transaction mode, so that switchovers fail no request
+    /// Connect through PgBouncer in transaction mode, so that requests do not fail during a switchover
     #[arg(long, requires = "project")]
     pub(super) pool: bool,
-    /// Act as a role that the application has created [default: app]
+    /// The database role to use, which the application must have created [default: app]
     #[arg(long, value_name = "NAME", requires = "project", value_parser = NonEmptyStringValueParser::new())]
     pub(super) role: Option<String>,
-    /// Give the application a login that can only read
+    /// Give the application a read-only login
     #[arg(long, requires = "project", conflicts_with = "role")]
     pub(super) read_only: bool,
-    /// Replace the value that the variable has now
+    /// Overwrite the variable if it already has a value
     #[arg(long, requires = "project")]
     pub(super) replace: bool,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct OptionArgs {
-    /// Number of copies, 1 or 3; a new database gets 3 if there are three nodes
+    /// Number of copies: 1 or 3. A new database defaults to 3 if the cluster has at least three nodes
     #[arg(long, value_name = "N")]
     copies: Option<u32>,
-    /// The memory limit of each copy; a new database gets 1G, or 512M with Valkey
+    /// The memory limit of each copy. A new database defaults to 1G for PostgreSQL and 512M for Valkey
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     memory: Option<u64>,
     /// Add an extension, such as vector or postgis; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     extension: Vec<String>,
-    /// Where to store backups: a bucket from `temps backups`, or `cluster` for a volume; a new database gets the protecting bucket, or else `cluster`
+    /// Where to store backups: the name of a bucket from `temps backups`, or `cluster` for a volume in the
+    /// cluster. A new database uses the bucket chosen with `temps backups protect`, or `cluster` if there is
+    /// none
     #[arg(long, value_name = "NAME")]
     backups_to: Option<String>,
-    /// Backup retention in days; a new database gets 14
+    /// Number of days to keep backups. A new database defaults to 14
     #[arg(long, value_name = "DAYS")]
     keep_days: Option<u32>,
-    /// Set a parameter of PostgreSQL, such as work_mem=16MB; can be repeated
+    /// Set a PostgreSQL parameter, such as work_mem=16MB; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = wording::parse_setting)]
     set: Vec<(String, String)>,
     /// Reset a parameter to its default; can be repeated
@@ -246,10 +249,10 @@ pub struct OptionArgs {
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct WaitArgs {
-    /// Return as soon as the work has begun
+    /// Return as soon as the operation has started
     #[arg(long)]
     pub(super) detach: bool,
-    /// How long to wait; the work continues after a timeout
+    /// How long to wait; the operation continues after a timeout
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     pub(super) timeout: Duration,
 }

@@ -35,10 +35,12 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct ImportArgs {
     /// The database's name
     database: String,
-    /// SQL, or pg_dump's custom or tar format, optionally gzipped; an RDB file for Valkey; - for stdin
+    /// The dump file, or - for stdin. For PostgreSQL: SQL, or pg_dump's custom or tar format, optionally
+    /// gzipped. For Valkey: an RDB file
     #[arg(group = "input")]
     file: Option<PathBuf>,
-    /// Copy the database at this postgres:// URL; - reads the URL from stdin, which hides its password
+    /// Copy the database at this postgres:// URL. Use - to read the URL from stdin, which keeps the password
+    /// off the command line
     #[arg(long, value_name = "URL", group = "input")]
     from: Option<String>,
     #[command(flatten)]
@@ -46,7 +48,8 @@ pub struct ImportArgs {
     /// Show the progress of an import that was started with --follow
     #[arg(long, group = "input", conflicts_with = "LoadOptions")]
     status: bool,
-    /// Stop following, delete the imported data, and remove the replication slot from the source
+    /// Cancel an import that was started with --follow: delete the imported data, and remove the replication
+    /// slot from the source
     #[arg(long, group = "input", conflicts_with = "LoadOptions")]
     abandon: bool,
     #[command(flatten)]
@@ -66,22 +69,25 @@ pub struct CutoverArgs {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, clap::Args)]
 struct LoadOptions {
-    /// Keep applying the source's changes until `temps databases cutover`
+    /// After the initial copy, keep replicating changes from the source until you run
+    /// `temps databases cutover`
     #[arg(long, conflicts_with = "file")]
     follow: bool,
-    /// Follow although unlogged tables, materialized views and large objects are copied only once
+    /// Allow --follow even if the source has unlogged tables, materialized views or large objects. These are
+    /// copied only once, so later changes to them are missed
     #[arg(long, requires = "follow", conflicts_with = "file")]
     allow_stale: bool,
-    /// Only list the obstacles, and import nothing
+    /// List the problems that would prevent the import, without importing anything
     #[arg(long)]
     check: bool,
     /// Leave out a schema or an object, such as audit or public.logs; can be repeated
     #[arg(long, value_name = "NAME")]
     skip: Vec<String>,
-    /// Whether row-level security restricts the role app, which owns the tables
+    /// Whether row-level security policies apply to the role `app`, which owns the tables
     #[arg(long, value_name = "MODE", value_parser = ["enforce", "owner-bypasses"])]
     row_security: Option<String>,
-    /// How many connections load a new database, up to 8 [default: 2 to 4, by the primary's cores]
+    /// Number of parallel connections for loading a new database, up to 8
+    /// [default: 2 to 4, depending on the primary's CPU cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     jobs: Option<u8>,
 }
@@ -98,7 +104,8 @@ struct Options {
     verify_all: Option<bool>,
 }
 
-/// A remote import operation that runs beside the primary. It does nothing until it receives its [`Options`].
+/// An import operation that runs remotely, on the primary's node. It does nothing until it receives its
+/// [`Options`].
 struct Operation {
     output: Streaming<CommandOutput>,
     input: mpsc::Sender<CommandInput>,
@@ -264,7 +271,8 @@ impl Operation {
     }
 }
 
-/// Sends the dump in chunks, each after a line with its length. Returns whether the last, empty chunk was sent.
+/// Sends the dump in chunks, each preceded by a line with its length. An empty chunk marks the end. Returns
+/// whether that end marker was sent.
 fn upload(mut dump: impl Read, input: &mpsc::Sender<CommandInput>) -> bool {
     let mut buffer = vec![0; CHUNK_BYTES];
     while let Ok(length) = dump.read(&mut buffer) {

@@ -34,7 +34,8 @@ pub struct DeployArgs {
     /// Deploy a prebuilt image instead of the directory
     #[arg(long, value_name = "REF")]
     image: Option<String>,
-    /// Build even unchanged source, with current base images and no cache; with --image, fail unless it can be pulled
+    /// Build with current base images and no cache, even if the source is unchanged. With --image, pull the
+    /// image again and fail if the pull fails
     #[arg(long)]
     rebuild: bool,
     #[command(flatten)]
@@ -49,7 +50,7 @@ pub struct DeployArgs {
     /// Show what would be deployed and how, including defaults, without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Run the release command without the rehearsal that temps.toml asks for
+    /// Run the release command without rehearsing it first, even if temps.toml asks for a rehearsal
     #[arg(long)]
     skip_rehearsal: bool,
     /// Deploy the current branch as a preview

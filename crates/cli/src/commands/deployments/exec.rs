@@ -45,7 +45,8 @@ pub struct RunArgs {
     /// The program and its arguments, or a whole command line as a single string
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<String>,
-    /// Use this deployment's release, even if it failed; defaults to the live release, or else the newest
+    /// Use this deployment's release, even if it failed. Defaults to the live release, or to the newest
+    /// release if none is live
     #[arg(long, value_name = "ID", value_parser = parse_deployment_number)]
     deployment: Option<u64>,
     /// Use this process's settings; defaults to `web`
@@ -61,7 +62,7 @@ pub struct RunArgs {
                   uses any serving instance"
 )]
 pub struct ExecArgs {
-    /// The instance, such as i7, then the program and its arguments
+    /// The instance, such as i7, followed by the program and its arguments
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<String>,
     /// Use an instance of this process; defaults to `web`

@@ -23,7 +23,7 @@ pub struct RedeployArgs {
     /// The deployment number
     #[arg(value_name = "ID", value_parser = parse_deployment_number)]
     number: u64,
-    /// Build again with current base images and no cache, or pull the image's tag again
+    /// Build again with current base images and no cache. For a prebuilt image, pull its tag again
     #[arg(long)]
     rebuild: bool,
     #[command(flatten)]

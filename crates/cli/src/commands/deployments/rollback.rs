@@ -22,10 +22,12 @@ pub struct RollbackArgs {
     /// of a different release
     #[arg(long, value_name = "ID|COMMIT", value_parser = parse_target)]
     to: Option<RollbackTarget>,
-    /// Keep the secrets that have been rotated since the release ran; the default in environments created with 0.17 or later
+    /// Keep the current values of secrets that have been rotated since the release ran. This is the default
+    /// in environments created with 0.17 or later
     #[arg(long)]
     keep_secrets: bool,
-    /// Restore the secrets with which the release ran; the default in older environments
+    /// Restore the secret values that the release ran with. This is the default in environments created
+    /// before 0.17
     #[arg(long, conflicts_with = "keep_secrets")]
     restore_secrets: bool,
     #[command(flatten)]

@@ -16,7 +16,7 @@ pub(in crate::commands) struct WaitArgs {
     /// Return as soon as the cluster has accepted the deployment
     #[arg(long)]
     pub(in crate::commands) detach: bool,
-    /// Return as soon as the release is live; the cluster keeps watching it
+    /// Return as soon as the release is live; the cluster continues to monitor it
     #[arg(long, conflicts_with = "detach")]
     pub(in crate::commands) until_live: bool,
     /// How long to wait; the deployment continues after a timeout

@@ -30,7 +30,7 @@ use crate::timeline;
     Examples:\n  temps metrics -p my-app\n  temps metrics -p my-app --since 10m --step 1s\n  temps metrics --since 7d --json\n  temps metrics --all"
 )]
 pub struct MetricsArgs {
-    /// How far back to show
+    /// How far back in time to start
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
     since: Duration,
     /// Time covered by each row, in whole seconds; the default gives at most 60 rows

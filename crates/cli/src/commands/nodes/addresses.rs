@@ -56,8 +56,8 @@ pub struct AddArgs {
     method: MethodArgs,
 }
 
-// Flags that choose how a public address is routed to healthy nodes. This is not a doc comment, which would
-// replace the command's help text.
+// Flags that choose how a public address is routed to healthy nodes. Do not make this a doc comment, because
+// clap would use it as the command's help text.
 #[derive(Clone, Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("provider")))]
 pub(super) struct MethodArgs {

@@ -27,7 +27,7 @@ use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum ClusterCommand {
-    /// Make a cluster of fresh machines through SSH, or recover a lost one on them
+    /// Create a cluster on fresh machines through SSH, or recover a lost cluster onto them
     Create(Box<create::CreateArgs>),
     /// Show the leader, log index and nodes, as seen by the connected node
     Status,
@@ -44,7 +44,7 @@ pub enum ClusterCommand {
     /// Manage public addresses, which fail over when a machine goes down
     #[command(subcommand, visible_alias = "addresses")]
     Address(addresses::AddressCommand),
-    /// Show or change the domain of the applications' default addresses
+    /// Show or change the domain under which applications get their default host names
     Domain(domain::DomainArgs),
     /// Create a setup code that lets the first admin set a password
     #[command(

@@ -34,7 +34,8 @@ pub struct RebootArgs {
     /// Reboot all nodes, the leader last
     #[arg(long, conflicts_with = "names")]
     all: bool,
-    /// Reboot even if another node has a problem, or applications that cannot run elsewhere will be down
+    /// Reboot even if another node has a problem, or if the reboot stops applications that cannot move to
+    /// another node
     #[arg(long)]
     force: bool,
     /// How long to wait for each node

@@ -28,7 +28,8 @@ const API_PORT: u16 = 7400;
 const EDGE_PEER_PORT: u16 = 7401;
 const REPEAT_ADVICE: &str = "to continue, repeat this command";
 
-// Flags that all three commands share. This is not a doc comment, which would replace their help text.
+// Flags that all three commands share. Do not make this a doc comment, because clap would use it as their
+// help text.
 #[derive(Clone, Debug, clap::Args)]
 struct CommonArgs {
     /// Inspect the machines and show the plan, but change nothing

@@ -214,7 +214,7 @@ async fn partition_existing(
     Ok(request.remove.iter().cloned().partition(|name| existing.contains_key(name)))
 }
 
-/// Warns about a variable with which no program can start on most nodes.
+/// Warns if a variable is so large that programs would fail to start on most nodes.
 pub(super) fn warn_if_too_large(console: &mut Console, name: &str, value: &str) {
     if name.len() + value.len() + 2 > MAX_VARIABLE_BYTES {
         console.screen.warn(&format!(

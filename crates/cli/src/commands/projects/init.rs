@@ -45,16 +45,18 @@ pub struct InitArgs {
     /// The command that starts the application, which must listen on $PORT [default: detected]
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     command: Option<String>,
-    /// The member of a JavaScript workspace to serve, such as apps/web
+    /// The package to serve in a JavaScript workspace, such as apps/web
     #[arg(long, value_name = "PATH")]
     member: Option<String>,
-    /// Create the databases and random keys that the application needs, and turn on the settings that wait for them
+    /// Create the databases and random keys that the application needs, and enable the settings in temps.toml
+    /// that depend on them
     #[arg(long)]
     provision: bool,
-    /// Like --provision, but ask before each step, and for the values that only you know
+    /// Like --provision, but ask before each step, and prompt for values that Temps cannot generate
     #[arg(long)]
     interactive: bool,
-    /// The environment that gets them [default: production] [env: TEMPS_ENVIRONMENT]
+    /// The environment to set up with --provision or --interactive [default: production]
+    /// [env: TEMPS_ENVIRONMENT]
     #[arg(short, long, value_name = "NAME")]
     environment: Option<String>,
     /// Overwrite an existing temps.toml

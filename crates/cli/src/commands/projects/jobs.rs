@@ -24,7 +24,7 @@ pub enum JobsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Show a job, its last 20 runs and older failures
+    /// Show a job with its last 20 runs, and any older runs that failed
     Show(JobArgs),
     /// Run a job now, print its output, and exit with its exit code
     Run {
@@ -49,7 +49,7 @@ pub enum JobsCommand {
     Cancel(JobArgs),
     /// Suspend a job's schedule; a run that has started continues
     Pause(JobArgs),
-    /// Continue a job's schedule with its next due time
+    /// Resume a job's schedule, starting with the next scheduled run
     Resume(JobArgs),
 }
 

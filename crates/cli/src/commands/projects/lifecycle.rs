@@ -20,7 +20,7 @@ use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How many linking environments the confirmation of a removal names.
+/// Maximum number of linked environments that the confirmation prompt of a removal lists by name.
 const MAX_NAMED_LINKS: usize = 10;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -39,7 +39,7 @@ pub struct StopArgs {
 pub struct StartArgs {
     #[command(flatten)]
     target: Target,
-    /// Start with empty volumes in place of those that are missing, or were lost with their node
+    /// Replace volumes that are missing, or were lost with their node, with empty volumes
     #[arg(long)]
     empty_volumes: bool,
 }

@@ -31,7 +31,7 @@ pub enum PreviewsCommand {
     /// Print a preview's URL, including its password, for a browser or a test
     #[command(after_help = "Examples:\n  temps previews open pr-42\n  curl \"$(temps previews open pr-42)\"")]
     Open {
-        /// The preview, such as pr-42, or its branch
+        /// The preview's name, such as pr-42, or its branch name
         name: String,
         #[command(flatten)]
         target: Target,
@@ -40,7 +40,7 @@ pub enum PreviewsCommand {
     #[command(visible_alias = "remove")]
     #[command(arg = ConfirmArgs::ignored())]
     Rm {
-        /// The preview, such as pr-42, or its branch
+        /// The preview's name, such as pr-42, or its branch name
         name: String,
         #[command(flatten)]
         target: Target,

@@ -60,8 +60,8 @@ pub enum RepositoriesCommand {
 pub struct ConnectArgs {
     /// Repository URL, such as https://github.com/ann/shop
     url: String,
-    /// github, gitlab, forgejo, gitea, bitbucket, or git (branches only); detected automatically for well-known
-    /// hosts
+    /// The type of git server: github, gitlab, forgejo, gitea, bitbucket, or git (branches only). Detected
+    /// automatically for well-known hosts
     #[arg(long, value_name = "NAME")]
     forge: Option<String>,
     /// File containing an access token; - for stdin

@@ -58,7 +58,7 @@ pub enum SecretsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Take back a new value that has not been applied
+    /// Discard a secret's new value that has not been deployed yet
     #[command(
         after_help = "The secret gets the value with which the live release runs, or is removed if that release has none. Use this\n\
         when a deployment has failed because the new value is wrong."
@@ -113,8 +113,9 @@ pub(in crate::commands) async fn run(
     }
 }
 
-/// Rejects an empty value, which would overwrite the old one. It usually means that the command before the
-/// pipe has failed. Environments with the defaults of version 0.7 only get a warning.
+/// Rejects an empty secret value, which would overwrite the old value. Empty input usually means that the
+/// command piped into `temps` has failed. Environments that use the defaults of version 0.7 only get a
+/// warning.
 async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(), Failure> {
     let (project, environment) = (&console.project(target)?, &console.environment(target)?);
     let target = temps_core::legacy_defaults::Target { project, environment, is_preview: false };

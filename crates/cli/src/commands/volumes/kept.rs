@@ -15,13 +15,13 @@ use crate::timeline::format_date;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct AdoptArgs {
-    /// The ID of a kept volume from `temps volumes list`, such as v3
+    /// The ID of the removed container's volume, such as v3; see `temps volumes list`
     #[arg(value_name = "ID", value_parser = parse_id)]
     volume: u64,
-    /// The volume of temps.toml that gets the data [default: the one at the same path]
+    /// The volume in temps.toml that receives the data [default: the volume with the same path]
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
-    /// Return as soon as the work has begun
+    /// Return as soon as the operation has started
     #[arg(long)]
     detach: bool,
     #[command(flatten)]

@@ -19,7 +19,7 @@ const HINT: &str = "the cluster continues by itself; check with  temps volumes r
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct RotateArgs {
-    /// Only show whether the last change has reached all backups
+    /// Show whether the last password change has reached all backups, without changing the password again
     #[arg(long)]
     status: bool,
     #[command(flatten)]
@@ -59,7 +59,7 @@ pub(super) async fn rotate(console: &mut Console, args: RotateArgs) -> Result<Co
     }
 }
 
-/// Waits until every backup location has either received the password or reported an error.
+/// Waits until every backup location has either been updated with the new password or reported an error.
 async fn await_attempts(client: &Client, id: u64) -> Result<VolumeKeyStatus, Failure> {
     loop {
         let status = client.send(&VolumeKeyStatusRequest {}, Api::get_volume_key_status).await?;

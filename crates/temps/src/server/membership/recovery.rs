@@ -48,8 +48,8 @@ pub(crate) fn new_identity(Backup { ca, state, .. }: &Backup) -> Result<NodeIden
     Ok(NodeIdentity::from_join_response(certificate, key_pem, ca.cert_pem.clone(), ca.key_pem.clone())?)
 }
 
-/// Writes the log and the admin token for a cluster whose only node is this one. `recovery` only selects the
-/// kind of recovery; its other fields are filled in here.
+/// Writes the log and the admin token for a cluster whose only node is this one. The caller sets only the
+/// kind of recovery in `recovery`, and this function fills in the other fields.
 pub(crate) fn install_backup(
     config: &Config,
     identity: &NodeIdentity,

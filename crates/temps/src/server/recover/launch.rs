@@ -18,9 +18,9 @@ use crate::server::files;
 const UNIT: &str = "temps.service";
 
 pub(super) enum Launcher {
-    /// The package's systemd service, which runs as this user.
+    /// Start the server as the package's systemd service, which runs as the given user.
     Service(User),
-    /// A background process with this configuration file.
+    /// Start the server as a background process, with the given configuration file if there is one.
     Process(Option<PathBuf>),
 }
 
@@ -110,7 +110,8 @@ pub(super) fn local_address(config: &Config) -> SocketAddr {
     }
 }
 
-/// Returns `None` if the property is empty, or systemd does not run.
+/// Reads a property of the Temps systemd unit. Returns `None` if the property is empty or systemd is not
+/// running.
 fn unit_property(name: &str) -> Option<String> {
     let output =
         Command::new("systemctl").args(["show", "--value", "--property", name, UNIT]).output().ok()?;

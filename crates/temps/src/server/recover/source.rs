@@ -55,8 +55,8 @@ impl Source {
         self.0.target()
     }
 
-    /// Reads the requested backup. By default, reads the newest backup that is authentic for the recovery
-    /// key.
+    /// Reads the requested backup. By default, reads the newest backup that passes verification with the
+    /// recovery key.
     pub(super) async fn read_backup(
         &self,
         request: &RecoveryRequest,

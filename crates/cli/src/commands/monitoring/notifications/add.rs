@@ -118,7 +118,7 @@ enum SmtpSecurity {
     Starttls,
     /// TLS from the first byte
     Tls,
-    /// No encryption: only with --allow-private, and without a password
+    /// No encryption; requires --allow-private, and cannot be used with a password
     None,
 }
 

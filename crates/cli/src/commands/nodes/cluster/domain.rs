@@ -19,7 +19,7 @@ use crate::settings::ConfirmArgs;
 pub struct DomainArgs {
     /// The new domain; applications are then served at PROJECT.NAME
     name: Option<String>,
-    /// Stop serving the default addresses under a former domain, and delete their certificates
+    /// Stop serving the default host names under a former domain, and delete their certificates
     #[arg(long, value_name = "FORMER", conflicts_with = "name")]
     forget: Option<String>,
     #[command(flatten)]

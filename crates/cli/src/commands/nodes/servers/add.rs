@@ -33,13 +33,14 @@ use crate::settings::ConfirmArgs;
     Example:\n  temps nodes add root@d"
 )]
 pub struct AddArgs {
-    /// The machines, as for ssh
+    /// The SSH destinations of the machines to add
     #[arg(required = true, value_name = "[USER@]HOST")]
     machines: Vec<String>,
-    /// Copy the shared settings and the firewall for containers from this node; defaults to one that this computer has set up
+    /// The existing node from which to copy the shared settings and the container firewall. Defaults to a
+    /// node that was set up from this computer
     #[arg(long, value_name = "[USER@]HOST")]
     like: Option<String>,
-    /// The network in which the nodes reach each other, such as 10.0.0.0/16; defaults to that of the cluster
+    /// The network for traffic between nodes, such as 10.0.0.0/16; defaults to the cluster's network
     #[arg(long, value_name = "CIDR")]
     network: Option<IpNet>,
     #[command(flatten)]
@@ -141,7 +142,8 @@ async fn find_model(
         return open_model(console, args.common.ssh.target(like), token).await.map(Some);
     }
     for saved in known_machines::load(&console.settings)?.into_values() {
-        // Try the saved SSH options first, and then the command's flags, which may apply only to the new machines.
+        // Try the saved SSH options first, because the SSH flags of this command may be meant only for the
+        // new machines. Fall back to those flags.
         let updated = Some(args.common.ssh.update(&saved)).filter(|target| target.options != saved.options);
         for target in std::iter::once(saved).chain(updated) {
             match open_model(console, target, token).await {
@@ -179,7 +181,8 @@ async fn check_machine(
         .iter()
         .filter(|node| node.status() == Some(NodeState::Up))
         .filter_map(|node| node.control.parse::<SocketAddr>().ok());
-    // Assume the default edge port if a node has the default API port. The API does not report the edge port.
+    // The API does not report a node's edge port, so assume the default if the node uses the default API
+    // port.
     let edge_port = |address: SocketAddr| {
         (address.port() == super::API_PORT).then_some((address.ip(), super::EDGE_PEER_PORT))
     };

@@ -69,7 +69,7 @@ impl NodeApi {
         Ok((api, node.ok_or_else(|| to_failure("it has not finished joining"))?, status))
     }
 
-    /// Returns the node if it is up and has caught up with the log of `cluster`.
+    /// Returns this machine's node. Fails unless the node is up and has caught up with the log of `cluster`.
     pub(super) async fn check_is_current(&self, cluster: &Client) -> Result<Node, Failure> {
         let (expected, own) = (status(cluster).await?, status(&self.client).await?);
         if !own.quorum || own.index < expected.index {

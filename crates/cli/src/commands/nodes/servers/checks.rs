@@ -9,10 +9,11 @@ use super::machine::{Machine, System};
 use super::plan::NewNode;
 use super::{API_PORT, EDGE_PEER_PORT, Problems};
 
-/// The glibc version of Ubuntu 22.04.
+/// The oldest supported glibc version, which is that of Ubuntu 22.04.
 const MIN_GLIBC: (u32, u32) = (2, 35);
 const MIN_DOCKER: (u32, u32) = (20, 10);
-/// The memory that a 512 MB machine reports, after the kernel has reserved its share.
+/// Minimum memory of a node. A 512 MB machine passes, although it reports less because the kernel reserves
+/// some memory.
 const MIN_MEMORY_BYTES: u64 = 400_000_000;
 const MIN_FREE_BYTES: u64 = 2_000_000_000;
 const MAX_CLOCK_ERROR_SECONDS: u64 = 120;

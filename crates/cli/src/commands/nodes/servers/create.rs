@@ -45,8 +45,8 @@ pub(crate) async fn run(console: &mut Console, args: CreateArgs) -> Result<Code,
                 .warn("a cluster of two machines accepts no changes while either is down; use one or three");
         }
         if args.common.dry_run {
-            // A dry run reads the backup destination only if it is a recovery that searches there for
-            // packages.
+            // Tell the user if this dry run has not tested `--backups`. A dry run reads the destination only
+            // during a recovery, to look for saved packages.
             let is_read = setup.recovery.is_some() && !args.common.packages.is_named(console);
             if args.backups.backups.is_some() && !is_read {
                 console.screen.note(
@@ -93,8 +93,8 @@ async fn inspect(console: &mut Console, args: &CreateArgs) -> Result<Setup, Fail
     let founder = machines
         .first()
         .filter(|machine| machine.is_member() && machine.temps.config.founded.as_ref() == Some(&start));
-    // If no founder was found, report a machine that is already in a cluster only if all machines were
-    // inspected. The founder could be a machine whose inspection failed.
+    // Without a known founder, report a machine as belonging to another cluster only if all machines were
+    // inspected. A machine whose inspection failed could be the missing founder.
     let is_complete = machines.len() == args.machines.len();
     for machine in &machines {
         if !machine.is_member() {
@@ -119,7 +119,8 @@ async fn inspect(console: &mut Console, args: &CreateArgs) -> Result<Setup, Fail
             let flags = &args.common.packages;
             match &recovery {
                 Some(recovery) => recovery.load_packages(console, flags, version, &new, &mut problems).await,
-                // The recovery's flags are invalid, which has already been reported.
+                // Load no packages, because the recovery flags are invalid. That problem has already been
+                // reported.
                 None if args.backups.recover => Packages::default(),
                 None => Packages::load(console, flags, version, &new, &mut problems).await,
             }

@@ -44,11 +44,12 @@ pub(super) struct Network {
     pub(super) addresses: Vec<IpAddr>,
     /// The addresses at which visitors reach the machine: at most one per IP family. They may be NAT addresses.
     pub(super) public: Vec<IpAddr>,
-    /// The two ends of the SSH connection, as the machine sees them.
+    /// The client's IP address in the SSH connection, as the machine sees it. `ssh_address` is the machine's
+    /// own address in that connection.
     pub(super) ssh_client: Option<IpAddr>,
     pub(super) ssh_address: Option<IpAddr>,
     pub(super) ssh_port: u16,
-    /// Ports in use, with their programs.
+    /// The ports in use, each with the name of the program that listens on it.
     pub(super) listeners: Vec<(u16, String)>,
     pub(super) has_ufw: bool,
     /// The smallest MTU among the machine's default routes.
@@ -67,7 +68,7 @@ pub(super) struct Installation {
     pub(super) uploaded: String,
     /// The public key that signed the packages previously installed on the machine.
     pub(super) signer: Option<Signer>,
-    /// Whether the firewall for containers is `enabled`, `masked` or neither.
+    /// The state of the container firewall's systemd unit, such as `enabled` or `masked`.
     pub(super) firewall_state: String,
     pub(super) firewall_config: String,
 }

@@ -10,7 +10,7 @@ use super::machine::Machine;
 use super::{API_PORT, EDGE_PEER_PORT, Problems};
 use crate::exit::Failure;
 
-/// The port number that makes a probe send a ping.
+/// A special port number: probing it sends a ping instead of opening a connection.
 const PING: u16 = 0;
 /// Two private addresses count as being in the same network if they share at least this many leading bits.
 /// This tells ranges such as 10.0.0.0/8 and 192.168.0.0/16 apart.
@@ -26,8 +26,8 @@ pub(super) async fn choose(
 ) -> Result<Vec<IpAddr>, Failure> {
     let mut options: Vec<_> = machines.iter().map(|machine| possible_addresses(machine, network)).collect();
     if let ([machine], None) = (machines, anchor) {
-        // For a single machine, prefer its SSH address. There is no way to test whether a later node could reach a
-        // private one, such as a provider's internal address.
+        // For a single machine, prefer its SSH address. A private address may be internal to the provider,
+        // and there is no second machine yet to test whether other nodes could reach it.
         options[0].sort_by_key(|ip| Some(*ip) != machine.network.ssh_address);
     }
     let candidates = candidates(&options, anchor);

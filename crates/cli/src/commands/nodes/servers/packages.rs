@@ -16,7 +16,8 @@ use crate::exit::Failure;
 use crate::settings::Settings;
 
 const CHECKSUMS: &str = "SHA256SUMS";
-/// The exit code of curl for a status of 400 or more. Buckets report a missing file with 403 or 404.
+/// The exit code of curl for an HTTP status of 400 or above. It covers both 403 and 404, either of which a
+/// bucket may return for a missing file.
 const CURL_HTTP_ERROR: i32 = 22;
 
 #[derive(Clone, Debug, clap::Args)]

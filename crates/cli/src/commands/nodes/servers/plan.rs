@@ -62,7 +62,7 @@ fn free_name(host_name: &str, taken: &[String]) -> String {
     first_free(&base, |name| !taken.iter().any(|other| other == name))
 }
 
-/// Returns the first of `base`, `base-2` and so on that is free.
+/// Returns the first unused name in the sequence `base`, `base-2`, `base-3` and so on.
 pub(super) fn first_free(base: &str, is_free: impl Fn(&str) -> bool) -> String {
     let mut names =
         std::iter::once(base.to_owned()).chain((2..u32::MAX).map(|number| format!("{base}-{number}")));

@@ -39,7 +39,7 @@ pub(super) enum Start {
 #[derive(Clone, Default)]
 pub(super) struct ServerConfig {
     settings: Table,
-    /// Set if `temps cluster create` made this the first node.
+    /// How this node started its cluster, if `temps cluster create` made it the first node.
     pub(super) founded: Option<Start>,
 }
 

@@ -24,10 +24,11 @@ use crate::settings::{Settings, write_private_file};
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct SignerArgs {
-    /// Require that SHA256SUMS is signed with this public SSH key, given as text or as a file; it replaces the remembered key
+    /// The public SSH key that must have signed SHA256SUMS, given as text or as a file. It replaces the key
+    /// saved from earlier installations
     #[arg(long, value_name = "KEY")]
     signer: Option<String>,
-    /// Accept packages without a signature, although earlier ones had one
+    /// Accept unsigned packages even if earlier packages were signed
     #[arg(long, conflicts_with = "signer")]
     allow_unsigned: bool,
 }
@@ -98,7 +99,8 @@ impl Trust {
         Ok(Self { given, known, allows_unsigned: args.allow_unsigned })
     }
 
-    /// Checks the list of checksums against its signature, if it has one.
+    /// Verifies the signature of the checksum list. If there is no signature, checks that unsigned packages
+    /// are allowed.
     pub(super) async fn verify(&self, list: &[u8], signature: Option<&[u8]>) -> Result<Proof, Failure> {
         let Some(signature) = signature else { return self.accept_unsigned() };
         let damaged = || {
@@ -220,7 +222,7 @@ impl Signer {
     }
 }
 
-/// Reads a string of the SSH protocol, which begins with its length.
+/// Reads a length-prefixed string in the SSH wire format.
 fn first_field(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
     rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)

@@ -27,7 +27,7 @@ const STEPS: &str = concat!(
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 const MAX_PRINTED_LINES: usize = 10;
 const MAX_PRINTED_LINE_CHARS: usize = 300;
-/// The exit code of `ssh` when the connection fails, as opposed to the remote command.
+/// The exit code with which `ssh` reports a connection failure. Other codes come from the remote command.
 const CONNECTION_FAILED: i32 = 255;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -86,7 +86,7 @@ impl SshArgs {
         Target { destination: destination.to_owned(), options: options.collect() }
     }
 
-    /// Returns a saved target. If the command has SSH flags, they replace the saved ones.
+    /// Returns a copy of `saved`, with its SSH options replaced by the command's SSH flags if any were given.
     pub(super) fn update(&self, saved: &Target) -> Target {
         Some(self.target(&saved.destination))
             .filter(|target| !target.options.is_empty())
@@ -95,7 +95,8 @@ impl SshArgs {
 }
 
 impl Target {
-    /// Returns the arguments for `ssh`. It converts `host:port` and removes brackets, because `ssh` accepts neither.
+    /// Returns the arguments for `ssh`. Rewrites a `host:port` destination and removes the brackets around an
+    /// IPv6 address, because `ssh` accepts neither form.
     pub(super) fn arguments(&self) -> Vec<String> {
         let text = self.destination.trim_start_matches("ssh://");
         let with_port = text.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':'));
@@ -164,8 +165,8 @@ impl Ssh {
             None => return Err(ssh.failure("the user is not root, and there is no sudo; log in as root")),
         };
         if matches!(ssh.privilege, Privilege::SudoWithPassword(_)) {
-            // Test the password with an empty script. If it is wrong, sudo would try the script's lines as further
-            // passwords.
+            // Test the password with an empty script first. With a wrong password, sudo would read the lines
+            // of a real script as further password attempts.
             ssh.send("", &[]).await?;
         }
         Ok((ssh, reply))
@@ -189,7 +190,8 @@ impl Ssh {
         host.map(str::to_owned).ok_or_else(|| self.failure("`ssh -G` shows no host name; use OpenSSH"))
     }
 
-    /// Returns a command whose standard input and output are a connection from the machine to `address`.
+    /// Returns an `ssh` command that connects from the machine to `address`, and relays that connection over
+    /// its stdin and stdout.
     pub(super) fn forward(&self, address: &str) -> Command {
         let mut command = Command::new("ssh");
         command.args(["-W", address]).args(&self.arguments);

@@ -35,12 +35,14 @@ const HELP: &str = "Saves a backup, and takes one node at a time, the leader las
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct UpgradeArgs {
-    /// The machines, as for ssh; defaults to those of all nodes, if this computer has set them up or upgraded them
+    /// The SSH destinations of the machines to upgrade. Defaults to all nodes, provided that they were set up
+    /// or upgraded from this computer
     #[arg(value_name = "[USER@]HOST")]
     machines: Vec<String>,
     #[command(flatten)]
     common: CommonArgs,
-    /// Upgrade even if a node, an application or a database has a problem, and request no application's pages
+    /// Upgrade even if a node, an application or a database has a problem. Also skip the HTTP requests that
+    /// check the applications on each node
     #[arg(long)]
     force: bool,
     /// Allow a version that is older than the installed one

@@ -1,4 +1,5 @@
-//! Tests from this computer whether visitors can reach the machines. The nodes cannot see a provider's firewall from inside.
+//! Tests whether visitors can reach the machines. The test runs on this computer, because the nodes are
+//! behind the provider's firewall and cannot tell what it blocks.
 
 use std::io::ErrorKind;
 use std::net::IpAddr;

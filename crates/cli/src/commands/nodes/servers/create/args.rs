@@ -24,13 +24,14 @@ const HELP: &str = "The machines need Debian 12, Ubuntu 22.04 or newer, and a us
 #[command(after_help = HELP, group(ArgGroup::new("method").requires("address")))]
 #[command(group(ArgGroup::new("bucket").args(["s3_endpoint", "region", "access_key"]).multiple(true).requires("backups")))]
 pub struct CreateArgs {
-    /// The machines, as for ssh; three tolerate the loss of one
+    /// The SSH destinations of the machines. A cluster of three machines tolerates the loss of one
     #[arg(required = true, value_name = "[USER@]HOST")]
     pub(super) machines: Vec<String>,
-    /// The cluster's domain: the application my-app gets my-app.DOMAIN
+    /// The cluster's domain. An application named my-app is served at my-app.DOMAIN
     #[arg(long, required_unless_present = "recover", value_parser = parse_domain)]
     pub(super) domain: Option<String>,
-    /// The network in which the nodes reach each other, such as 10.0.0.0/16; defaults to a private one that works
+    /// The network for traffic between nodes, such as 10.0.0.0/16. By default, Temps looks for a private
+    /// network that connects all machines
     #[arg(long, value_name = "CIDR")]
     pub(super) network: Option<IpNet>,
     #[command(flatten)]
@@ -39,7 +40,7 @@ pub struct CreateArgs {
     pub(super) consent: ConfirmArgs,
     #[command(flatten, next_help_heading = "Certificates")]
     pub(super) certificates: CertificateArgs,
-    /// A public IP address or DNS name that follows the healthy machines
+    /// A public IP address or DNS name that Temps keeps pointed at healthy machines
     #[arg(long, requires = "method", value_parser = public_addresses::normalise, help_heading = "Public address")]
     pub(super) address: Option<String>,
     #[command(flatten, next_help_heading = "Public address")]
@@ -50,16 +51,17 @@ pub struct CreateArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CertificateArgs {
-    /// Agree to the terms of Let's Encrypt, or of --acme-directory; on a terminal, the command asks otherwise
+    /// Agree to the terms of service of Let's Encrypt, or of the server given with --acme-directory. Without
+    /// this flag, the command asks if it runs on a terminal
     #[arg(long)]
     pub(super) agree_to_terms: bool,
     /// Contact email address for the ACME account
     #[arg(long, value_name = "ADDRESS")]
     pub(super) email: Option<String>,
-    /// Directory URL of another ACME server
+    /// Directory URL of an ACME server to use instead of Let's Encrypt
     #[arg(long, value_name = "URL")]
     pub(super) acme_directory: Option<String>,
-    /// File containing that server's root certificate, if it is not publicly trusted
+    /// File containing the ACME server's root certificate, if it is not publicly trusted
     #[arg(long, value_name = "FILE")]
     pub(super) acme_root: Option<PathBuf>,
 }
@@ -71,16 +73,19 @@ pub(super) struct BackupArgs {
     pub(super) backups: Option<String>,
     #[command(flatten)]
     pub(super) bucket: BucketArgs,
-    /// Where to save the recovery key, by default beside your login; with --recover, the key of the lost cluster
+    /// File to save the new recovery key in; by default it is saved next to your login credentials. With
+    /// --recover, the file containing the lost cluster's recovery key
     #[arg(long, value_name = "FILE")]
     pub(super) key_file: Option<PathBuf>,
-    /// Bring a lost cluster back from --backups, with the package that it has saved there unless --from names others
+    /// Recover a lost cluster from the destination given with --backups. Installs the Temps package that the
+    /// cluster saved there, unless you give other packages with --from
     #[arg(long, requires_all = ["backups", "key_file"], conflicts_with = "domain")]
     pub(super) recover: bool,
     /// File name of the cluster's backup to recover; defaults to the newest
     #[arg(long, value_name = "NAME", requires = "recover", conflicts_with = "domain")]
     pub(super) backup: Option<String>,
-    /// Practise the recovery on one machine beside the real cluster, and save its login as the context `rehearsal`
+    /// Practise the recovery on one machine while the real cluster keeps running. The login is saved as the
+    /// context `rehearsal`
     #[arg(long, requires = "recover", conflicts_with_all = ["domain", "address", "agree_to_terms"])]
     pub(super) rehearse: bool,
 }

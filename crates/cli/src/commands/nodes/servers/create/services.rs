@@ -26,7 +26,8 @@ const DESTINATION_NAME: &str = "offsite";
 const BACKUP_INTERVAL_MS: u64 = 24 * 60 * 60 * 1000;
 
 pub(super) struct Services {
-    /// `None` in a recovery, because the recovered cluster already has its key and its destinations.
+    /// The file in which the new recovery key is saved. `None` in a recovery, because the recovered cluster
+    /// already has a key.
     pub(super) key_file: Option<PathBuf>,
     destination: Option<AddBackupPlaceRequest>,
     acme: SetAcmeRequest,

@@ -21,7 +21,8 @@ const MAX_PAGES: usize = 10;
 /// Returns the faults that block an upgrade, as one sentence per subject.
 pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>, Failure> {
     let (status, mut faults) = (api::status(cluster).await?, BTreeMap::new());
-    // Check the quorum directly, because nodes before 0.17 report its loss without a problem kind.
+    // Check the quorum flag directly, because nodes before 0.17 report a lost quorum as a problem that has no
+    // `kind` to recognize it by.
     if !status.quorum {
         faults.insert("the cluster".to_owned(), "the cluster has no quorum".to_owned());
     }
@@ -53,8 +54,8 @@ pub(super) async fn databases(
     Ok(cluster.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases)
 }
 
-/// Fails if restarting the server of `node` would cost the quorum. Clusters of fewer than three nodes are exempt,
-/// because they always lose it.
+/// Fails if the cluster would lose its quorum while the server of `node` restarts. Clusters of fewer than
+/// three nodes are exempt, because any restart makes them lose the quorum.
 pub(super) fn check_can_restart(status: &ClusterStatusResponse, node: &Node) -> Result<(), Failure> {
     let others_up = status
         .nodes

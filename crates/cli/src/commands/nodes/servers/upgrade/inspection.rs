@@ -76,8 +76,8 @@ pub(super) async fn inspect(
             problems.add(ssh.describe(&problem));
         }
     }
-    // Skip the health check when resuming. The interrupted upgrade may have caused the faults, and this command then
-    // reverts it.
+    // Skip the health check when resuming an interrupted upgrade. That upgrade may itself have caused the
+    // faults, and the command must go on so that it can revert the node.
     let is_resumed = members.iter().any(|member| member.machine.temps.is_upgrade_pending);
     if !args.force && !is_resumed && members.iter().any(|member| member.needs(&packages)) {
         for fault in health::faults(&cluster).await?.values() {
