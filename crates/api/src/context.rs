@@ -89,7 +89,8 @@ pub struct ApiContext {
     pub build_logs: Arc<dyn BuildLogs>,
     pub images: Arc<dyn Images>,
     pub volumes: Arc<dyn Volumes>,
-    /// `None` on a node that runs local processes.
+    /// Checks this node's container engine for problems. `None` on a node that runs applications as local
+    /// processes.
     pub engine_check: Option<Arc<dyn EngineCheck>>,
     /// Returns the build context of the image of managed databases.
     pub database_image: fn(temps_core::model::DatabaseEngine) -> Vec<u8>,

@@ -160,7 +160,7 @@ fn read_parts(file: Arc<File>) -> BoxStream<'static, io::Result<Bytes>> {
     .boxed()
 }
 
-/// Returns the status that makes the sender fall back to the whole bundle.
+/// Returns the error status for a delta that cannot be used. The sender then falls back to the whole bundle.
 fn unusable(reason: impl std::fmt::Display) -> Status {
     Status::failed_precondition(reason.to_string())
 }

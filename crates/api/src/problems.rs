@@ -20,8 +20,8 @@ pub(crate) struct Observed {
 impl Observed {
     /// Reads the latest available state. Works without a quorum.
     pub(crate) async fn read(context: &ApiContext) -> Self {
-        // Read `has_reported` first. If it is true, the state read below then includes this node's first
-        // report.
+        // Read `has_reported` before the state. In this order, a true value guarantees that the state
+        // includes this node's first report.
         let has_reported = *context.has_reported.borrow();
         let snapshot = context.read_best_effort().await;
         let freshness = match (snapshot.is_fresh, has_reported) {

@@ -35,7 +35,7 @@ impl<'a> ViewBuilder<'a> {
         Self { state, now: now.max(state.clock), caller: None }
     }
 
-    /// Includes the last log lines of the databases whose logs `caller` may read.
+    /// Makes the views include a database's last log lines if `caller` may read that database's logs.
     pub(crate) fn for_caller(self, caller: &'a Caller) -> Self {
         Self { caller: Some(caller), ..self }
     }

@@ -186,8 +186,8 @@ pub(crate) struct RehearsalRequest {
     pub id: DeploymentId,
     pub environment: String,
     pub stage: RehearsalStage,
-    /// Whether this is the rehearsal's second attempt, which copies rows only from the tables of migration
-    /// tools.
+    /// Whether this is the rehearsal's second attempt. That attempt copies rows only from the tables in which
+    /// migration tools record the applied migrations.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_repeated: bool,
 }
@@ -228,7 +228,7 @@ pub(crate) struct Origin {
     pub is_archiving: bool,
 }
 
-/// A repository of backups. Without a bucket, it is on a volume.
+/// The location and credentials of a backup repository. If `bucket` is `None`, the repository is on a volume.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Location {
     pub bucket: Option<Bucket>,

@@ -133,8 +133,8 @@ fn for_copy(view: DatabaseView<'_>, copy: CopyId, instance: InstanceId) -> Postg
     }
 }
 
-/// Returns the newest known timeline. Also consults Patroni's history of ended timelines, which is updated
-/// before the new primary reports its archive.
+/// Returns the database's newest known PostgreSQL timeline. The archive status can lag after a failover, so
+/// this also checks Patroni's history of ended timelines, which is updated sooner.
 fn newest_timeline(view: DatabaseView<'_>) -> u64 {
     let history =
         view.store.keys.get("history").and_then(|key| serde_json::from_str::<Vec<Value>>(&key.value).ok());

@@ -1,4 +1,4 @@
-//! The root certificates for the containers of databases.
+//! The trusted root certificates for database containers.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 

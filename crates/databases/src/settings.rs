@@ -43,8 +43,8 @@ pub(crate) fn patroni_config(view: DatabaseView<'_>) -> StoredKey {
             "parameters": { "max_connections": OLD_MAX_CONNECTIONS, "max_replication_slots": 30, "wal_keep_size": "512MB" },
         },
     });
-    // Patroni reloads its configuration when `modified` changes. The value need not depend on
-    // `failsafe_mode`, because Patroni rereads that setting in every iteration of its loop.
+    // Derive `modified` from the settings, because Patroni reloads its configuration only when this number
+    // changes. `failsafe_mode` is left out, because Patroni rereads it in every iteration of its loop.
     let mut modified = 1 + u64::from(database.is_strict);
     if !view.has_old_image() {
         let wal_level = settings.parameters.get(WAL_LEVEL).map_or("replica", String::as_str);
@@ -64,7 +64,7 @@ pub(crate) fn tuned_parameters(settings: &DatabaseSettings, memory: u64, disk: u
     let mut parameters = postgres_parameters(memory, disk);
     let gigabytes = |bytes: u64, max: u64| Value::from(format!("{}GB", (bytes >> 30).clamp(1, max)));
     parameters["shared_preload_libraries"] = "pg_stat_statements,auto_explain".into();
-    // Keep the defaults while the disk's size is unknown, which it is until the copy's first report.
+    // Keep the defaults while the disk's size is unknown. `disk` is 0 until the copy's first report.
     if disk > 0 {
         parameters["max_wal_size"] = gigabytes(memory.saturating_mul(2).min(disk / 20), 32);
         parameters["temp_file_limit"] = gigabytes(disk / 4, 1_024);

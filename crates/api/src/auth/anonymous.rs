@@ -32,9 +32,9 @@ impl AnonymousLimits {
         Self { max_body_bytes, slots: request_slots() }
     }
 
-    /// Runs the handler with limits on body size, duration and concurrency. The handler can lift the last two
-    /// by releasing the request's `Arc<Slot>` extension. It may do so once it has verified the credentials,
-    /// or once another limit covers the request.
+    /// Runs the handler with limits on body size, duration and concurrency. The handler can lift the duration
+    /// and concurrency limits by releasing the `Arc<Slot>` in the request's extensions. It may do so once it
+    /// has verified the credentials, or once another limit covers the request.
     pub(super) async fn run(
         &self,
         address: PeerAddress,

@@ -133,8 +133,8 @@ impl Gate {
             "sign-in" | "code" | "second-factor" | "health" | "static" => Requirement::Nothing,
             "api" if !path.starts_with("/api/v1/") => Requirement::Nothing,
             "api" | "metrics" | "temps.v1.Temps" => Requirement::Token(bearer_token),
-            // Let Git's first request, which has no password, reach the route, so that an attempt to clone is
-            // rejected at once.
+            // Let Git's first request, which has no password, reach the route. The route can then reject an
+            // attempt to clone before Git asks the user for a password.
             "git" if !head.headers.contains_key(AUTHORIZATION) => Requirement::Nothing,
             "git" => Requirement::Token(git_token),
             "temps.v1.Peer" => Requirement::Certificate,
@@ -151,7 +151,8 @@ impl Gate {
         self.context.check_token_locally(token)
     }
 
-    /// Catches up with the leader if the request has a session that this node does not know.
+    /// Waits for this node to catch up with the leader if the request has an unknown session. The session may
+    /// have just been created on another node.
     async fn look_up_session(&self, head: &Parts) -> ApiResult<()> {
         if session_secret(&head.headers).is_none() || self.has_session(&head.headers) {
             Ok(())

@@ -27,7 +27,7 @@ const CHALLENGE_TTL: Millis = 15 * 60 * 1_000;
 const DIGITS: usize = 6;
 const STEP_SECONDS: u64 = 30;
 
-/// Proof that a user has passed the first step, and must now enter a code.
+/// Proof that a user has passed the first step of a sign-in, and must now enter a TOTP code.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Challenge {
     user: UserId,
@@ -35,7 +35,7 @@ pub(crate) struct Challenge {
     password_index: Index,
     /// The expiry time on the cluster clock.
     expires_at: Millis,
-    /// The key that the user is setting up, in Base32.
+    /// The new TOTP key, in Base32, if the user is setting up an authenticator app.
     new_key: Option<Redacted>,
 }
 

@@ -14,8 +14,8 @@ use temps_ledger::Ledger;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// Maximum number of log lines per time window for each kind of refusal. The first limit applies to each name
-/// or client address, and the second to all of them together.
+/// Maximum number of log lines per time window for each kind of refusal. `MAX_LINES_PER_SOURCE` applies to
+/// each name or client address, and `MAX_LINES` to all sources together.
 const MAX_LINES_PER_SOURCE: u32 = 10;
 const MAX_LINES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(60);

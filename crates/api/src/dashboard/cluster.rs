@@ -35,7 +35,7 @@ struct ClusterPage {
     recovery: Option<RecoveryReport>,
     registries: Vec<Registry>,
     is_rotating_ca: bool,
-    /// `None` unless the user may rotate the key.
+    /// The status of the password of the volume backups. `None` unless the user is an admin.
     volume_key: Option<VolumeKeyStatus>,
 }
 

@@ -26,8 +26,8 @@ struct CommandPage {
     project: String,
     environment: String,
     command: String,
-    /// Notes for the user about the command's setup, such as which release it ran in and whether it had the
-    /// volumes.
+    /// Notes for the user about how the command ran, such as which release it used and whether the volumes
+    /// were mounted.
     notes: Vec<String>,
     output: String,
     /// Whether earlier output was dropped.

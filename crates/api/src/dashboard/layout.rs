@@ -42,7 +42,7 @@ pub(super) struct Layout {
     pub(super) log_index: u64,
     /// Idempotency key for the page's forms, so that submitting a form twice has no further effect.
     pub(super) form_key: String,
-    /// The problems that the user may see, and then the warnings.
+    /// The problems and warnings that the user may see. Warnings come last.
     pub(super) problems: Vec<Problem>,
     /// Name and dashboard origin (base URL) of every other node.
     pub(super) peers: Vec<(String, String)>,

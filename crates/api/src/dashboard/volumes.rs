@@ -29,7 +29,8 @@ struct VolumesPage {
     /// The volumes of the environment, and of removed environments with the same name.
     sets: Vec<EnvironmentVolumes>,
     kept: Vec<KeptVolume>,
-    /// The names of the mounted volumes, which can take over the data of a volume in `kept`.
+    /// The names of the mounted volumes. The user can choose one of them to receive the data of an old volume
+    /// in `kept`.
     mounted_names: Vec<String>,
     path: String,
 }

@@ -93,7 +93,8 @@ async fn receive(
     Delta::receive(&context.artifacts, Artifact::bundle(first.digest, first.bytes), first.base, parts).await
 }
 
-/// Stores the bundle on this node. With an `uploader`, also stores it on a second node.
+/// Rebuilds the bundle from `delta` and stores it on this node. If `uploader` is set, also records the
+/// uploader and copies the bundle to a second node.
 async fn store(context: &ApiContext, delta: &Delta, uploader: Option<&str>) -> ApiResult<PutBundleResponse> {
     let Artifact { digest, bytes, .. } = &delta.bundle;
     // Rebuild the bundle even if it is already stored. Only a successful rebuild proves that the caller has

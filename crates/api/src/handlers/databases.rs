@@ -157,9 +157,11 @@ pub(crate) async fn unlink(
     propose(context, &caller, database, DatabaseRequest::Unlink { project, environment }).await
 }
 
-/// Whether a move to another database is unfinished: the secret with the URL now points elsewhere, but
-/// running instances still use this database's URL. Returns false if the secret is unchanged, because
-/// unlinking then means that the user wants to disconnect the application.
+/// Whether an application is still switching from this database to another: its secret has the new URL, but
+/// running instances still use this database's URL.
+///
+/// Returns false if the secret still has this database's URL. A user who unlinks in that state wants to
+/// disconnect the application.
 fn has_unfinished_move(state: &ClusterState, database: &str, project: &str, environment: &str) -> bool {
     let Some((view, environment)) =
         databases::find(state, database).zip(state.environment(project, environment))

@@ -201,8 +201,8 @@ fn default_rollback_target(
              To restore their earlier values, run: temps deployments rollback -p {project} -e {environment} --restore-secrets"
         )));
     }
-    // Do not report this error while a deployment is active. That deployment may be a rollback that is still
-    // in its watch period, in which case it already does what this request asks for.
+    // Report "already runs the oldest retained release" only if no deployment is active. An active deployment
+    // may be a rollback that is still in its watch period, and so already does what this request asks for.
     match state.rollback_targets(env).next().filter(|_| state.active_deployment(env.id).is_none()) {
         Some(newer_target) if older_target.is_none() => Err(Status::invalid_argument(format!(
             "{project} {environment} already runs the oldest retained release. Deployment {newer_target} has a newer release; to return to it, run: \

@@ -38,7 +38,8 @@ pub(crate) async fn get_node(
     let state = context.read_best_effort().await.state;
     let node = find(&state, NodeId(request.node))?;
     let leader = context.ledger.leadership().borrow().leader;
-    // Read only the standalone group. The deployment timelines would add duplicates of these events.
+    // Read only the events that belong to no deployment (`Standalone`). Deployment timelines repeat node
+    // events, so including them would list duplicates.
     let events =
         state.events.in_group(EventGroup::Standalone).rev().filter(|e| e.kind.involves_node(node.id));
     let newest_events: Vec<_> = events.take(MAX_EVENTS).collect();

@@ -243,7 +243,8 @@ fn finished_task_view(state: &ClusterState, task: &FinishedTask) -> proto::Volum
     }
 }
 
-/// Fills in a task's kind and its backup. The snapshot of a move is temporary, so it is not shown as a backup.
+/// Returns a `VolumeTask` with only its kind and backup fields set. A task that moves volumes shows no
+/// backup, because its snapshot is temporary.
 fn kind_view(kind: TaskKind, adoption: Option<&Adoption>, snapshot: Option<&Snapshot>) -> proto::VolumeTask {
     let backup = snapshot.filter(|_| kind != TaskKind::Move);
     proto::VolumeTask {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 pub(crate) const ON: &str = "on";
 pub(crate) const OFF: &str = "off";
-/// The operator has masked the service.
+/// The state reported when the operator has opted out of the firewall by masking its systemd service.
 const DECLINED: &str = "declined";
 
 /// This directory exists only while the firewall service runs.

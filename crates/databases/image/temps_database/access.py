@@ -14,7 +14,8 @@ from .postgres import APP, CONNECTION_LIMIT, query_column, query_row, superuser
 from .processes import repeat
 
 ISSUED_LOGIN = re.compile(r"temps_(?:app|reader|operator|operator_reader|role_.+)_\d+")
-# `app` needs these groups to see and terminate the application's sessions, which belong to logins and not to `app` itself.
+# The groups that `app` needs to see and terminate the application's sessions. Those sessions belong to separate login roles, so
+# PostgreSQL does not treat them as `app`'s own.
 APP_GROUPS = ["pg_read_all_stats", "pg_signal_backend"]
 OPERATOR_GROUPS = ["pg_use_reserved_connections"]
 OPERATOR_SETTINGS = {"pg_stat_statements.track": "none"}
@@ -128,7 +129,7 @@ def _empower_app(session: cursor) -> None:
 
 
 def _prepare_pool(session: cursor, password: str) -> None:
-    """Lets the pools look up the logins that the application has created."""
+    """Creates the role and function that PgBouncer uses to authenticate logins that the application has created."""
     logins.ensure_role(session, POOL)
     if not logins.has_password(session, POOL, password):
         logins.set_password(session, POOL, password)

@@ -17,12 +17,12 @@ from .node import Node, is_primary
 from .postgres import DATA, query_row, superuser
 from .processes import EXPECTED_ERRORS, VOLUME, now_ms
 
-# Interval between markers. To keep the latest archived marker under a minute old, archiving may take up to 20 s.
+# Interval between markers. The goal is an archived marker that is under a minute old, and 40 s leaves 20 s for archiving.
 INTERVAL_MS = 40_000
 # Archiving counts as failing when one file has waited for this long.
 MAX_WAIT_SECONDS = 90
-# WAL segment size of new databases. It is small because each marker ends a segment, and commits then wait until the standby has
-# received the segment's unused remainder.
+# WAL segment size of new databases. It is small to keep commits fast: each marker ends a segment early, and later commits must wait
+# until the standby has received the unused rest of that segment.
 NEW_SEGMENT_MIB = 4
 # Options for initdb. The WAL sizes are explicit, because initdb would scale their defaults down with the segment size.
 WAL_OPTIONS = (f"--wal-segsize={NEW_SEGMENT_MIB}", "--set=min_wal_size=80MB", "--set=max_wal_size=1GB")

@@ -142,7 +142,7 @@ class GuardLogin(TypedDict):
 
 class Guard(TypedDict):
     id: int
-    # Absent if the node runs Temps 0.16.
+    # The flags that make `temps run` use the deployment's release. Absent if the node runs Temps 0.16.
     run_flags: NotRequired[str]
     logins: list[GuardLogin]
     max_blocking: int | None
@@ -204,10 +204,10 @@ class PostgresPasswords(TypedDict):
 
 
 class Instructions(TypedDict):
-    # Absent until every node runs Temps 0.16 or later. A node that runs 0.15 also omits some other keys, so the program reads those
-    # keys with `get`.
+    # The version of the reporting protocol. Absent until every node runs Temps 0.16 or later. A node that runs 0.15 also omits some
+    # other keys, so the program reads those keys with `get`.
     protocol: NotRequired[int]
-    # Absent until every node has Temps 0.17.
+    # Whether the program may report its revision. Absent until every node runs Temps 0.17 or later.
     accepts_revision: NotRequired[bool]
 
 

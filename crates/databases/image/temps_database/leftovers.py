@@ -53,7 +53,7 @@ MARKS = {
 }
 # Advice includes a migration's name only if it matches this pattern, because users paste the advice into a shell.
 PLAIN_NAME = re.compile(r"\w[\w.-]{0,199}", re.ASCII)
-# These override the settings that the application has given its role.
+# Connection options for sessions that use the application's role. They override any defaults that the application has set.
 APP_OPTIONS = "-c search_path=pg_catalog,pg_temp -c statement_timeout=1s -c default_transaction_read_only=on"
 
 
@@ -80,7 +80,8 @@ def describe_invalid_indexes() -> list[str]:
     def describe(database: str) -> Iterator[str]:
         with superuser(database) as session:
             session.connection.set_client_encoding("UTF8")
-            # Query twice, because a build that finishes during one query can look invalid and unlocked.
+            # Report only indexes that two queries both find. An index whose build finishes during a query can wrongly look
+            # abandoned.
             if not (indexes := set(query_column(session, INVALID_INDEXES))):
                 return
             indexes &= set(query_column(session, INVALID_INDEXES))

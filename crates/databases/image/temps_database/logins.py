@@ -124,7 +124,8 @@ def drop_login(session: cursor, name: str) -> None:
     )
     for (database,) in session.fetchall():
         with superuser(database) as other:
-            # Never reassign to a more powerful role, because SECURITY DEFINER functions would gain its privileges.
+            # Reassign the objects only to the role that the login acted as. With a more powerful owner, the login's SECURITY
+            # DEFINER functions would gain privileges.
             execute(other, "reassign owned by {} to {}", name, own[name] or name)
             other.execute("select from pg_shdepend where refobjid = quote_ident(%s)::regrole and deptype = 'o'", [name])
             if own[name] or not other.rowcount:
@@ -176,7 +177,7 @@ def add_to_groups(session: cursor, name: str, groups: Sequence[str]) -> None:
 
 
 def _groups(session: cursor, name: str) -> set[str]:
-    """Returns the memberships that the superuser has granted."""
+    """Returns the groups to which the superuser has added the role `name`."""
     session.execute(
         "select pg_get_userbyid(roleid) from pg_auth_members where member = quote_ident(%s)::regrole and grantor = 10", [name]
     )
@@ -216,7 +217,7 @@ def has_password(session: cursor, name: str, password: str) -> bool:
 
 
 def set_password(session: cursor, name: str, password: str) -> None:
-    """Sets a login's password. Sends only its hash, because PostgreSQL logs a statement that fails."""
+    """Sets a login's password. Sends only the hash, so that the password cannot reach PostgreSQL's log if the statement fails."""
     execute(session, f"alter role {{}} login password '{_scram_secret(password, secrets.token_bytes(16))}'", name)
 
 

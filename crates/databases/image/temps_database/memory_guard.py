@@ -19,7 +19,7 @@ from .processes import log, repeat
 
 # The memory that a session may always allocate, so that ordinary statements work even while memory is short.
 MIN_ALLOWANCE = 16 << 20
-# How fast the sessions are assumed to fill memory. It determines the time between two checks.
+# The assumed maximum rate at which sessions fill memory. The guard checks again before the free memory could run out at this rate.
 BYTES_PER_SECOND = (os.cpu_count() or 1) * (4 << 30)
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.005, 0.1
 SCAN_SECONDS = 5

@@ -28,14 +28,14 @@ from .processes import EXPECTED_ERRORS, VOLUME, Failure, background, log, one_li
 
 SOCKET = "/run/temps/socket"
 PROTOCOL = 1
-# The node adds this file to the build context.
+# The file that contains this program's revision number. The node adds it to the image's build context.
 REVISION_FILE = Path(__file__).with_name("revision")
 ACTIVITY_PORT = 8009
 # How long the activity statistics are cached, so that more polling clients cause no extra load.
 ACTIVITY_SECONDS = 2
 # Maximum delay between attempts to restore. It is long, because each attempt may download the whole database.
 MAX_RETRY_SECONDS = 16 * 60
-# For data that is not in the contract, such as the output of other programs.
+# The type of JSON objects that contract.py does not declare, such as the output of other programs.
 Json = dict[str, Any]
 T = TypeVar("T", bound=Instructions)
 

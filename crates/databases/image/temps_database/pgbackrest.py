@@ -46,7 +46,7 @@ class Backup:
 
 
 class Restorable(TypedDict):
-    """The content of MARKER_FILE."""
+    """The latest point to which the backups can be restored, as stored in the repository's MARKER_FILE."""
 
     marker: int
     until: int

@@ -28,8 +28,8 @@ CONFIG_FILE = RUN_DIR / "pgbouncer.ini"
 # Drops prepared statements after each transaction, so that they cannot go stale after a schema change. PgBouncer shares prepared
 # statements between clients, and PostgreSQL rejects a prepared statement whose result columns have changed.
 DROP_STATEMENTS = "deallocate all"
-# Resets a session without DISCARD ALL, which would also drop the plans of functions, and silently release a migration's advisory
-# lock.
+# Resets a session. Avoids DISCARD ALL, because that would also drop the cached plans of functions and silently release a
+# migration's advisory lock.
 RESET_SESSION = f"reset all; reset role; discard temp; {DROP_STATEMENTS}"
 CONFIG = f"""
 [databases]
@@ -129,8 +129,9 @@ class Pool:
             self._known_users = users
 
     def _render(self, instructions: PoolInstructions) -> dict[Path, str]:
-        # For databases linked before Temps 0.16, send a reset query only once a client has used named prepared statements. Any
-        # reset query also drops the unnamed statement, which Go's lib/pq prepares in one transaction and runs in the next.
+        # For databases linked before Temps 0.16, send no reset query until a client has used named prepared statements. A reset
+        # query would break Go's lib/pq, because it drops the unnamed statement that lib/pq prepares in one transaction and runs in
+        # the next.
         reset = DROP_STATEMENTS if self._has_named_statements else ""
         reset = RESET_SESSION if instructions.get("resets_sessions") else reset
         limits = "".join(f"max_{scope}_connections = {instructions.get('connections', 50)}\n" for scope in ("db", "user"))

@@ -22,7 +22,7 @@ def _pump(source: int, target: socket.socket) -> None:
 
 
 def serve_store() -> None:
-    """Patroni reaches Consul only over TCP, so this forwards a local port to the node's socket."""
+    """Forwards a local TCP port to the node's Unix socket, because Patroni can reach the Consul API only over TCP."""
     forward_port(("127.0.0.1", STORE_PORT), SOCKET)
 
 

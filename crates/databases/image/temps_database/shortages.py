@@ -56,7 +56,11 @@ class Shortages:
         self._track("connections", counts["connections"] / (0.9 * counts["connection_limit"]))
 
     def _track(self, name: Shortage, level: float) -> None:
-        """Tracks a shortage, with hysteresis: it begins at level 1, and once reported, it ends only below 0.85."""
+        """Records when a shortage begins and ends.
+
+        It begins when `level` reaches 1. Once reported, it ends only when `level` falls below 0.85, so that the report does not
+        flap.
+        """
         if level >= (0.85 if name in self.current() else 1):
             self._began_at.setdefault(name, time.monotonic())
         else:
@@ -70,7 +74,7 @@ class Shortages:
 
 
 def protect_disk() -> None:
-    """Terminates the session with the most temporary files before they fill the disk, which would crash PostgreSQL.
+    """Terminates the session with the most temporary file data when the disk is nearly full. A full disk would crash PostgreSQL.
 
     `temp_file_limit` is not enough, because it applies to each process separately and ignores the free space.
     """
@@ -80,7 +84,7 @@ def protect_disk() -> None:
     sizes: Counter[int] = Counter()
     for path in TEMPORARY_DIR.rglob("*"):
         with contextlib.suppress(OSError):
-            # The files of parallel workers are in a directory that is named after their leader.
+            # Find the owning session's PID in the path. A parallel worker's files are in a directory named after its leader's PID.
             if owner := re.search(r"/pgsql_tmp(\d+)", str(path)):
                 sizes[int(owner[1])] += path.stat().st_size
     sessions = sizes.keys() & Children().measure_sessions().keys() if sizes else set()

@@ -23,8 +23,8 @@ GRANTED = (
     "track_functions",
     "track_io_timing",
 )
-# Set on the superuser's role, where they override the settings of the server and its databases. This keeps a user's setting from
-# interrupting a backup or a rewind, or from logging a statement that contains a password.
+# Settings for the superuser's role, which take precedence over the settings of the server and its databases. They keep a user's
+# setting from interrupting a backup or a rewind, and from logging a statement that contains a password.
 SUPERUSER_SETTINGS = {
     "log_statement": "none",
     "log_min_duration_statement": "-1",

@@ -35,7 +35,7 @@ struct DomainsPage {
     notice: String,
     domains: Vec<Domain>,
     acme: Option<Acme>,
-    /// Only for admins.
+    /// The cluster's own domain. `None` unless the user is an admin.
     cluster_domain: Option<ClusterDomain>,
 }
 

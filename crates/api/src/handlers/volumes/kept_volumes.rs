@@ -1,4 +1,5 @@
-//! Lists the volumes that nodes keep after their containers were removed, and reuses their data (adoption).
+//! Lists kept volumes, which remain on a node after their containers were removed. Also handles adoption, in
+//! which a mounted volume takes over the data of a kept volume.
 
 use temps_core::command::VolumeCommand;
 use temps_core::container_data::budget::KEEP_TIME;

@@ -48,7 +48,7 @@ def exclusive() -> Iterator[None]:
 
 
 def settle() -> None:
-    """Undoes or completes an import that is no longer running. The caller holds the lock."""
+    """Cleans up after an import that is no longer running, by undoing or completing it. The caller must hold the import lock."""
     shutil.rmtree(WORK_DIR, ignore_errors=True)
     end_writers()
     if read_stage() in AT_REST or (state := load()).stage in AT_REST:

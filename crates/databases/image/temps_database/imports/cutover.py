@@ -51,8 +51,8 @@ def cut_over(state: State, verify_seconds: float) -> Json:
             refuse(survey.find_changes())
             stale, result = survey.find_stale(), _complete_copy(session, state, tables, verify_seconds)
         except Exception:
-            # Unblock the source's writes now instead of in the usual cleanup. The cleanup needs our primary, which may be what has
-            # failed.
+            # Unblock the source's writes right away. The usual cleanup would do it too, but it needs this database's primary, which
+            # may have just failed.
             if not session.connection.closed:
                 fence.open()
             raise

@@ -53,7 +53,7 @@ class Step:
     # The byte range in the file that contains the step's statements and their data.
     start: int = 0
     end: int = 0
-    # Lines of the archive's table of contents.
+    # For an ARCHIVE step, the entries to restore, as lines of the archive's table of contents.
     entries: Sequence[bytes] = ()
     # Whether to ignore a failure of this step, because the object that it refers to may have been left out.
     is_optional: bool = False

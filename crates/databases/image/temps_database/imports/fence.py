@@ -58,7 +58,8 @@ class Fence:
             time.sleep(0.02)
             awaited = {transaction for transaction, _ in writers}
             writers = {row for row in query(self._session, WRITERS, oids) if row[0] in awaited}
-        # Repeat the statement for its synchronous commit, which flushes any asynchronous commits before it.
+        # Run the same statement again only to get a synchronous commit. That commit flushes earlier asynchronous commits to the WAL
+        # on disk.
         self._define(REFUSAL)
 
     def open(self) -> None:

@@ -70,7 +70,8 @@ class Loader:
         steps = self._plan.for_new_database()
         self._total = len(steps)
         (kilobytes,) = query_column(self._session, "select setting::int from pg_settings where name = 'maintenance_work_mem'")
-        # The index builds share at most half of the memory.
+        # Limit each job's maintenance_work_mem, so that concurrent index builds together use at most half of the container's
+        # memory.
         memory = f"maintenance_work_mem={min(kilobytes, cgroup.limit() // 1024 // 2 // jobs)}"
         with progress("Importing", self._describe), contextlib.ExitStack() as stack:
             workers = [stack.enter_context(application(self._database, memory)) for _ in range(jobs)]

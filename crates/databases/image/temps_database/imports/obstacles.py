@@ -35,9 +35,10 @@ class LockConflict(Failure):
 
 @contextlib.contextmanager
 def giving_way(session: cursor) -> Iterator[None]:
-    """Terminates the session once it has spent MAX_CONFLICT_SECONDS waiting for locks or blocking other sessions.
+    """Terminates the session if its lock conflicts last for MAX_CONFLICT_SECONDS.
 
-    A lock timeout is not enough, because it would not release the locks that the session already holds.
+    A conflict is either waiting for a lock or blocking another session. A lock timeout is not enough, because it would not release
+    the locks that the session already holds.
     """
     pid, done = session.connection.info.backend_pid, threading.Event()
 

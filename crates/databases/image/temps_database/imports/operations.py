@@ -196,7 +196,7 @@ def _without_upload(operation: Callable[[ImportOptions], None]) -> Callable[[], 
 
 
 COMMANDS: dict[str, Callable[[], None]] = {
-    # The client of Temps 0.15 has no options, and ignores the reports.
+    # The command that a Temps 0.15 client runs. That client sends no options, and ignores progress reports.
     "import": lambda: import_file({}, client.read_until_end_mark()),
     "import-file": lambda: import_file(client.read_options(), client.read_chunks()),
     "import-url": _without_upload(import_url),

@@ -1,4 +1,4 @@
-"""The publication and the slot on the source, and the subscription that applies their changes to the staging database."""
+"""Manages an import's replication: the source's publication and slot, and the staging database's subscription."""
 
 import contextlib
 import time
@@ -22,8 +22,9 @@ STOP_SECONDS = 10
 WORKER_SECONDS = 8
 SUBSCRIBED_DATABASE = "select datname from pg_subscription join pg_database d on d.oid = subdbid where subname = %s"
 WORKER = "select pid from pg_stat_subscription where subname = %s and pid is not null"
-# Longer timeouts that apply while an import follows its source. Subscriptions share these settings with standbys, and the standbys'
-# short values would disconnect from a source that is busy decoding a large transaction.
+# Longer replication timeouts for use while an import follows its source. PostgreSQL uses the same settings for standbys and
+# subscriptions. With the short values meant for standbys, the subscription would disconnect while the source decodes a large
+# transaction.
 SUBSCRIBER_TIMEOUTS = {"wal_receiver_timeout": "90s", "wal_retrieve_retry_interval": "2s"}
 
 

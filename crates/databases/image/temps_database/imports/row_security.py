@@ -92,7 +92,7 @@ class RowSecurity:
         return notes
 
     def _find_suspended(self) -> list[str]:
-        """Returns the suspended tables that the dump has not dropped."""
+        """Returns the names of the tables whose policies `admit_rows` suspended, unless the dump has dropped them."""
         return [name for oid, name, *_ in query(self._session, TABLES, []) if oid in self._suspended]
 
     def _apply_choice(self, tables: dict[int, str], functions: list[str]) -> list[str]:

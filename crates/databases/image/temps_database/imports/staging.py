@@ -19,7 +19,7 @@ OWNED_OBJECTS = """
     where datname = %s and case deptype when 'o' then classid <> 'pg_default_acl'::regclass
         else classid in ('pg_namespace'::regclass, 'pg_default_acl'::regclass) and pg_get_userbyid(refobjid) !~ '^temps_' end
     limit 1"""
-# Finds objects that pg_shdepend does not list, such as those of PostgreSQL's built-in roles.
+# Finds objects that OWNED_OBJECTS misses because pg_shdepend does not list them, such as objects owned by a built-in role.
 OTHER_OBJECTS = """
     select from pg_class where relowner <> 10 union all select from pg_proc where proowner <> 10
     union all select from pg_largeobject_metadata

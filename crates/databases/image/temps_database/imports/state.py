@@ -34,7 +34,7 @@ class Stage(enum.StrEnum):
     NONE = "none"
     LOADING = "loading"
     FOLLOWING = "following"
-    # The source may be refusing writes.
+    # A cutover is in progress, so writes to the source may be blocked.
     CUTTING_OVER = "cutting-over"
     # SWAPPED and ABANDONED both mean that the import has ended, but still needs cleanup.
     SWAPPED = "swapped"

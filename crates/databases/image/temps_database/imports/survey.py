@@ -32,7 +32,7 @@ TABLES = """
     where relkind in ('r', 'p', 'm') and relpersistence <> 't' and nspname not in ('pg_catalog', 'information_schema')
         and not exists (select from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e')
     order by relpages, c.oid"""
-# Each condition must hold on the source.
+# Maps each SQL condition that must be true on the source to the error message to show if it is false.
 REQUIREMENTS = {
     f"current_setting('server_version_num')::int >= {MIN_VERSION}": "the source is older than PostgreSQL 13\nimport without --follow",
     "current_setting('wal_level') = 'logical'": "the source's wal_level is not logical\nchange it there, or import without --follow",

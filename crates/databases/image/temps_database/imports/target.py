@@ -42,8 +42,8 @@ class Target:
 
     def check(self, plan: Plan) -> list[str]:
         """Returns all obstacles that do not depend on the rows."""
-        # Abort the check if it conflicts with the application's locks, except when the load is about to take the same locks anyway.
-        # A check in the staging database cannot conflict.
+        # Decide whether to abort the check when its locks conflict with the application's. That is unnecessary in the staging
+        # database, which the application does not use, and just before a load, which takes the same locks anyway.
         precedes_load = self._may_load_in_place and plan.is_divisible and not plan.obstacles
         gives_way = not (self.is_staged(plan) or precedes_load)
         try:
@@ -73,8 +73,8 @@ class Target:
         except Failure as failure:
             if plan.is_divisible:
                 raise
-            # The script has failed, so run it again without table data to list any further errors. This check does not run before
-            # the load, because the script's statements may depend on its data.
+            # Run the failed script again without table data, to list any further errors. It could not be checked this way before
+            # the load, because a valid script may have statements that fail without its data.
             first = str(failure)
             refuse([first, *(text for text in self.check(plan) if text.splitlines()[0] != first.splitlines()[0])])
 

@@ -18,8 +18,8 @@ class Statement:
     role: str
     text: str
     # Whether the application has probably replaced the `*` in this text with a column list. pg_stat_statements counts `SELECT *`
-    # and the equivalent column list in one entry, and keeps the text that it saw first. Adding a column gives `SELECT *` a new
-    # entry. If only the old entry still gets calls, they must come from the explicit column list.
+    # and the equivalent column list in one entry, and keeps the text that it saw first. After a column is added, a real `SELECT *`
+    # gets a new entry. So if only the old entry still gets calls, those calls must use the column list.
     is_superseded: bool
 
 
@@ -27,12 +27,16 @@ class Statement:
 class Period:
     marker: int | None
     baseline: Json
-    # The keys of the statements that had run before a second release began to serve requests.
+    # The keys of the live release's statements, saved when a second release begins to serve requests. None while only one release
+    # is serving.
     before_mixing: set[str] | None = None
 
 
 class History:
-    """Saves baselines of the counters in pg_stat_statements. The counters cannot simply be reset, because users see them."""
+    """Saves baselines of the counters in pg_stat_statements, to find the statements that have run since a release went live.
+
+    Resetting the counters instead would erase statistics that users see.
+    """
 
     def __init__(self) -> None:
         self._periods: dict[str, Period] = {}

@@ -16,8 +16,9 @@ TOOL_TABLE = re.compile(
 def tables_to_leave_empty(primary: cursor, budget: int, is_repeated: bool) -> list[str]:
     """Returns the quoted names of the tables to copy without rows.
 
-    A partitioned table counts as one table. A table with a foreign key to an emptied table is emptied too. The second attempt of a
-    rehearsal (`is_repeated`) copies only the rows of migration tools, so that a new foreign key has no rows to check.
+    A partitioned table counts as one table. A table with a foreign key to an empty table is left empty too. On a rehearsal's second
+    attempt (`is_repeated`), only the bookkeeping tables of migration tools keep their rows, so that no row can violate a new
+    foreign key.
     """
     primary.execute(
         """select coalesce(pg_partition_root(oid), oid::regclass)::text, coalesce(sum(pg_table_size(oid)), 0)::bigint from pg_class

@@ -30,7 +30,8 @@ REPEATED = "The first attempt failed on a foreign key to an empty table, so the 
 # Matches the schema and the quotes in a qualified name. Removing them leaves the table's name.
 SCHEMA_AND_QUOTES = r'^(("[^"]*")+|[^."]+)\."?|"$'
 
-# These override the settings that the application has given its databases and roles.
+# Connection options for the rehearsal's sessions. They override any defaults that the application has set for its databases and
+# roles.
 SESSION_OPTIONS = (
     "-c role=none -c statement_timeout=30s -c transaction_timeout=0 -c idle_session_timeout=0 -c client_encoding=UTF8 "
     "-c default_transaction_read_only=off -c standard_conforming_strings=on -c exit_on_error=off -c jit=off"
@@ -130,7 +131,7 @@ def connect(database: str, role: str, options: str = CATALOG_OPTIONS) -> context
 
 
 def create(used_databases: set[str], is_repeated: bool) -> Copy:
-    """Starts and fills the server."""
+    """Starts the scratch server, and copies the primary's roles, schemas and small tables into it."""
     with open_session(_primary_dsn("postgres")) as primary:
         _start(primary)
         primary.execute(

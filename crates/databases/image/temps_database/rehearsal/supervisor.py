@@ -36,7 +36,7 @@ class Rehearsals:
         self._node = node
         self._history = History()
         self._current: Rehearsal | None = None
-        # An earlier container may have left its files.
+        # Delete any rehearsal files that an earlier container left behind.
         shutil.rmtree(DIRECTORY, ignore_errors=True)
 
     def step(self, instructions: PostgresCopy) -> None:

@@ -39,7 +39,7 @@ def read_usage(tree: str, catalog: Catalog) -> Usage:
         read, written = set(access[":selectedCols"]), {*access[":insertedCols"], *access[":updatedCols"]}
         for number, name in catalog.numbers.get(int(access[":relid"]), {}).items():
             usage.tables.add(name.table)
-            # Column 0 is the whole row.
+            # A reference to the whole row has column number 0, and counts as reading every column.
             if read & {str(number + COLUMN_OFFSET), str(COLUMN_OFFSET)}:
                 usage.read.add(name)
             if str(number + COLUMN_OFFSET) in written:

@@ -73,7 +73,7 @@ class Verdict:
     def explain_refusal(self) -> list[str]:
         """Describes up to MAX_BREAKAGES breakages, followed by advice.
 
-        If there are more, showing each distinct problem takes priority over showing several statements with the same problem.
+        If there are too many to show, picks one statement for each distinct problem before it picks a second for any problem.
         """
         counts: Counter[str] = Counter()
         ranked = []

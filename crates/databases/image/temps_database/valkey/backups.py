@@ -38,7 +38,8 @@ class Backups:
         self._node = node
         self._status = node.instructions["status"].copy()
         self._failures = BackupFailures()
-        # A new container begins with a backup, because the recorded status may describe another repository.
+        # Schedule a backup immediately, because the recorded status may describe a previous repository and the current one may be
+        # empty.
         self._due_at = 0.0
 
     def step(self, instructions: ValkeyBackups) -> None:
@@ -72,7 +73,7 @@ class Backups:
         if self._status["newest"] is None:
             return
         try:
-            # Delete the dump first, because it may be on the same disk as the repository.
+            # Delete the local dump first to make space for the cleanup, because the dump and the repository may share a disk.
             DUMP.unlink(missing_ok=True)
             self._record(Repository(self.location).free_space(keep_days))
         except EXPECTED_ERRORS as error:

@@ -52,8 +52,9 @@ class Clients:
             return False
         info, standbys = self._server.info("replication"), self._replication.standbys
         heard = standbys.heard_within(instructions["max_silence_ms"] / 1000, instructions, info)
-        # Serve only if every promotable standby has responded recently. The cluster would already have dropped a standby that is
-        # down, so a silent standby is behind a network partition, where it may be promoted.
+        # Serve only if every promotable standby has responded recently, to avoid having two primaries. The cluster drops a standby
+        # that is down from the promotable set. A silent standby that is still in the set is therefore behind a network partition,
+        # and may be promoted there.
         hears_all = standbys.named <= set(standbys.heard_within(2 * STALE_SECONDS, instructions, info))
         return bool(info["role"] == "master" and hears_all and (heard or not standbys.named))
 
@@ -88,7 +89,8 @@ class Clients:
     def _pause_writes(self) -> None:
         """Pauses writes, and waits for pending replies.
 
-        This also freezes the replication offset, so a former primary needs no full resync.
+        The pause also freezes the replication offset. This copy therefore cannot get ahead of the next primary, and can follow it
+        without a full resync.
         """
         self._server.call("CLIENT PAUSE", PAUSE_MS, "WRITE")
         time.sleep(REPLY_SECONDS)

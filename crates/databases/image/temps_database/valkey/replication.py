@@ -15,8 +15,8 @@ TAKEOVER_SECONDS = 15
 # A standby that sends no acknowledgement for this long is no longer promotable. A failover takes less time than this.
 STALE_SECONDS = 10
 REPORT_SECONDS = 2
-# Standbys send an acknowledgement every second. If the primary itself stalls for longer than this value, it gives the standbys this
-# much time to respond before it treats them as silent.
+# How long the standbys get to respond after the primary itself has stalled, before they count as silent. A gap between two checks
+# counts as a stall if it exceeds the same duration. Standbys normally send an acknowledgement every second.
 ACKNOWLEDGE_SECONDS = 1.5
 STUCK_SECONDS = 15 * 60
 
@@ -104,7 +104,8 @@ class Replication:
         # Change Sentinel's password, so that the Sentinels of earlier epochs can no longer change roles.
         server.call("ACL SETUSER", "sentinel", "resetpass", f">{instructions['passwords']['sentinel']}")
         server.call("CLIENT KILL", "USER", "sentinel")
-        # Also disconnect a Sentinel that sent the new password too early. It would otherwise stay connected and never log in again.
+        # Also disconnect unauthenticated Sentinels. A Sentinel that tried the new password before it was set would stay connected
+        # and never retry the login.
         server.call("CLIENT KILL", "USER", "default", "LADDR", f"{SOCKET}:0")
         if instructions["has_lock"]:
             server.call("REPLICAOF", "NO", "ONE")

@@ -110,7 +110,8 @@ class Repository:
 def restore(origin: Origin, path: Path) -> int:
     """Downloads a snapshot and returns its time.
 
-    Reads a bucket directly, because the original database may no longer be running.
+    If the backups are in a bucket, reads it directly, because the original database may no longer be running. Otherwise, downloads
+    from that database's backup container.
     """
     if not (location := origin["repository"]):
         raise Failure("the database to restore has been removed")

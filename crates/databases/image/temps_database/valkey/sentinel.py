@@ -15,7 +15,7 @@ CONFIG = RUN_DIR / "sentinel.conf"
 PORT = 26379
 QUORUM, UNREACHABLE_QUORUM = 2, 1000
 DOWN_AFTER_MS = 3000
-# After a split vote, Sentinel waits twice this long.
+# Sentinel's `failover-timeout`. Sentinel waits twice this long before it retries after a split vote.
 FAILOVER_TIMEOUT_MS = 1500
 
 

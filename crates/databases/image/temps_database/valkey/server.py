@@ -30,7 +30,7 @@ SENTINEL_RULES = (
 
 
 class Server:
-    """A client that several threads can share."""
+    """A Valkey client that several threads can share."""
 
     def __init__(self, timeout: float = 5, **options: Any) -> None:
         # Retry once, because Sentinel closes all connections when it changes a role.

@@ -40,8 +40,8 @@ fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str
             protected.push(name);
             protects_containers |= runs_containers;
         } else if runs_containers {
-            // This includes nodes whose operator has masked the firewall service, and nodes older than
-            // version 0.16.
+            // Count every state other than `ON` as unprotected. That includes nodes whose operator has masked
+            // the firewall service, and nodes older than version 0.16.
             unprotected.push(name);
             exposed.extend((state == firewall::OFF).then_some(name));
         }

@@ -52,7 +52,8 @@ impl LogFilter {
         (is_notice || level >= self.min_level && matches_search()).then_some(line)
     }
 
-    /// Filters `lines` and keeps the last `limit` matches of each instance. Lines that Temps has added do not count.
+    /// Filters `lines` and keeps the last `limit` matches of each instance. Temps's own notices and health
+    /// check lines do not count towards `limit`.
     pub(crate) fn last_matches(&mut self, lines: Vec<LogLine>, limit: u32) -> Vec<LogLine> {
         let mut lines: Vec<_> = lines.into_iter().filter_map(|line| self.apply(line)).collect();
         let mut counts = BTreeMap::<String, u32>::new();

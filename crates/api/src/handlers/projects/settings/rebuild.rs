@@ -43,8 +43,8 @@ pub(super) async fn rebuild(
             source = images::image_source(reference.clone(), image);
         }
     }
-    // Check that the environment has not changed, because the pull can take minutes. Otherwise this could recreate
-    // a removed environment, or undo a newer deployment.
+    // Check that the environment has not changed during the pull, which can take minutes. Deploying after
+    // such a change could recreate a removed environment, or undo a newer deployment.
     if newest.is_none() || newest_deployment(&*context.read_fresh().await?, id) != newest {
         return Err(refusal("its environment was deployed to or removed in the meantime"));
     }
@@ -58,7 +58,8 @@ fn newest_deployment(state: &ClusterState, id: DeploymentId) -> Option<Deploymen
     state.deployments_of(environment.id).next().map(|deployment| deployment.id)
 }
 
-/// Returns a deployment's source, and the rest of a request to deploy it.
+/// Returns a deployment's source, and a request to deploy it again with the same settings. The request's
+/// source is left unset.
 async fn original_request(context: &ApiContext, id: DeploymentId) -> ApiResult<(Source, DeployRequest)> {
     let state = context.read_fresh().await?;
     let deployment = deployments::find(&state, id)?;
