@@ -6,8 +6,8 @@ use crate::job::DeployJob;
 use crate::screen::{Screen, escape};
 use crate::watch::Site;
 
-/// If the application serves HTTP, prints its URLs, and which of them have no certificate yet. `availability` is the
-/// phrase to print: "is available" or "will be available".
+/// Prints the application's URLs if it serves HTTP, and notes which URLs have no certificate yet.
+/// `availability` is the phrase to print: "is available" or "will be available".
 pub(crate) async fn print_urls(screen: &mut Screen, client: &Client, job: &DeployJob, availability: &str) {
     let Some(site) = site(job).filter(|_| !screen.is_json()) else { return };
     let Some(addresses) = site.addresses(client).await else { return };

@@ -7,8 +7,8 @@ use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{DeploymentDetail, LogLine, LogsRequest};
 use temps_wire::wording::failure::Failure;
 
-/// Timeout for reading the log. It exceeds the server's own timeout for the node that stores the log, so that
-/// the user gets the server's error, which names that node.
+/// Timeout for reading the log. It is longer than the server's timeout for reaching the node that stores the
+/// log, so that the user sees the server's error, which names the unreachable node.
 const LOG_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the failure summary, or `None` if the deployment has not failed. If the log cannot be read, the

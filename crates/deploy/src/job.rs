@@ -37,8 +37,9 @@ pub struct DeployJob {
     pub(crate) omits_project_file: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
-    /// Warnings about unmet requirements and about reliance on the defaults of version 0.7. They are stored
-    /// with a connected repository, because nobody sees the output of its deployments.
+    /// Warnings about unmet requirements and about reliance on the defaults of version 0.7. When Temps
+    /// deploys from a connected repository, nobody sees the output, so these warnings are stored for later
+    /// display.
     pub(crate) stored_warnings: Vec<String>,
 }
 
@@ -84,7 +85,8 @@ impl DeployJob {
         Ok(self)
     }
 
-    /// Applies the defaults that depend on the environment. Without a client, the environment is assumed to be new.
+    /// Asks the cluster which defaults the environment uses, and applies them to the job. If `client` is
+    /// `None`, applies the defaults of a new environment.
     pub async fn apply_defaults(&mut self, client: Option<&Client>) -> Result<(), Failure> {
         let is_preview = self.file.spec.preview.is_some();
         let target = DefaultsTarget { project: &self.project, environment: &self.environment, is_preview };

@@ -16,8 +16,8 @@ pub async fn fetch(client: &Client, target: Target<'_>) -> Result<GetDefaultsRes
     };
     match client.send(&request, Api::get_defaults).await {
         Ok(response) => Ok(response),
-        // Nodes before 0.16 lack this API call, so infer the defaults from the nodes' versions. An empty
-        // version means 0.7, which hides its version from project-scoped tokens.
+        // Nodes before 0.16 lack this API call, so infer the defaults from the nodes' versions. Treat an
+        // empty version as 0.7, because 0.7 nodes hide their version from project-scoped tokens.
         Err(ClientError::Other { .. }) => {
             let nodes = fetch_nodes(client).await?;
             let legacy = nodes.iter().any(|node| {
@@ -30,8 +30,8 @@ pub async fn fetch(client: &Client, target: Target<'_>) -> Result<GetDefaultsRes
             | ClientError::NoQuorum { .. }
             | ClientError::Unauthenticated { .. }),
         ) => Err(error.into()),
-        // Assume an empty response if the token's permissions or a name were rejected. The caller's next
-        // request fails too, with a more precise error.
+        // Ignore other errors, such as a missing permission or an invalid name. The caller's next request
+        // fails for the same reason, with a more precise error.
         Err(_) => Ok(GetDefaultsResponse::default()),
     }
 }

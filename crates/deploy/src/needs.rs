@@ -14,8 +14,8 @@ use crate::screen::escape;
 pub const CAUTION: &str =
     "a new database or volume starts empty, and a new key can end sessions or make encrypted data unreadable";
 
-/// Returns the warning to store with a connected repository. It lists only the names of the requirements,
-/// because their evidence and remedies can quote a command that contains a password.
+/// Returns a one-line warning about unmet requirements, to be stored with a connected repository. The warning
+/// lists only their names, because the details can quote a command that contains a password.
 pub(crate) fn to_warning(needs: &[Need]) -> Option<String> {
     let names = Vec::from_iter(needs.iter().map(|need| need.name.as_str())).join(", ");
     (!needs.is_empty()).then(|| format!("Unmet needs, which `temps deploy --dry-run` explains: {names}"))

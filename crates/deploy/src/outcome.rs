@@ -29,7 +29,8 @@ pub struct WaitOptions {
     pub json_events: bool,
 }
 
-/// Waits for a deployment that was just accepted. For `site`, see [`FollowOptions::site`].
+/// Waits until a newly accepted deployment reaches the stage `options.until`. The URLs of `site` are printed
+/// once the release is live.
 pub async fn wait(
     screen: &mut Screen,
     client: &Client,

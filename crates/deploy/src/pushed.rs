@@ -19,8 +19,8 @@ use crate::{SubmitOptions, connection, follow, legacy_defaults, previews, submit
 
 /// Maximum time that a `git push` waits for its deployment to finish.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// Timeout for a new database to be created. It is short, because this push blocks the project's other
-/// pushes.
+/// How long a push waits for a new database to be created. The timeout is short, because the project's other
+/// pushes are blocked during the wait.
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs deployments with the same output as `temps deploy`.

@@ -96,8 +96,8 @@ async fn prepare_source(
             (source, None)
         }
         None => {
-            // Send these requests concurrently. Without a quorum, each request waits for a leader, and the
-            // waits would add up.
+            // Send these requests concurrently. If the cluster has lost its quorum, each request blocks while
+            // it waits for a leader, and sequential requests would add up those delays.
             let ((), runtimes, databases) =
                 tokio::try_join!(job.apply_defaults(Some(client)), runtimes::detect(client), list_databases)?;
             let build_plan = job.build_plan(runtimes)?;

@@ -44,8 +44,8 @@ pub async fn warn_before_build(
     let caveat = if names.is_some() { "" } else { ", unless the cluster already has it" };
     let [variables, secrets] = names.unwrap_or_default();
     let cluster_variables = &(&variables | &secrets);
-    // Pass only plain variables, not secrets. These warnings recommend build arguments, and anyone with the
-    // image can read a build argument.
+    // Pass only plain variables, not secrets. The warnings suggest turning a variable into a build argument,
+    // which would expose a secret to anyone who has the image.
     warn_about_unused_settings(screen, variables, job, plan);
     let input = NeedsInput { file: &job.file, plan, context: &job.directory, cluster_variables };
     let Report { needs, is_abandoned, .. } = needs::find(&job.application_directory, input);

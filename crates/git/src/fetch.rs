@@ -153,8 +153,8 @@ impl GitFetcher {
 #[async_trait]
 impl GitClient for GitFetcher {
     async fn heads(&self, origin: &Origin) -> Result<RemoteRefs, String> {
-        // Open a workspace although listing refs needs no objects, because git needs the workspace's sandbox,
-        // and `Access` needs a directory.
+        // Open a workspace even though listing refs downloads no objects. Git runs in the workspace's
+        // sandbox, and `Access::prepare` needs the workspace's directory.
         let workspace = Workspace::open(&self.caches.0, &origin.project, ObjectFormat::default()).await?;
         let access = Access::prepare(origin, &workspace.path)?;
         let mut remote = Remote::open(&access).map_err(|failure| failure.message)?;

@@ -55,7 +55,8 @@ enum DeployOutcome {
 struct Hook {
     request: HookRequest,
     deployer: Deployer,
-    /// The hook's place in the deployment queue, taken when it started. The first deployment consumes it.
+    /// The hook's position in the deployment queue, reserved when the hook started. Only the hook's first
+    /// deployment uses it.
     ticket: Option<QueueTicket>,
     /// The key from which each deployment's idempotency key is derived.
     idempotency_key: Option<String>,

@@ -75,8 +75,8 @@ pub(crate) struct ReceivedPush {
     pub(crate) deletions: Vec<String>,
     /// The hashes that the cluster has recorded for the updated refs.
     pub(crate) recorded: BTreeMap<String, String>,
-    /// Whether the records of old refs may have been dropped. If so, a ref without a record is not
-    /// necessarily new.
+    /// Whether the cluster may have dropped its records of old refs. If so, a ref without a record may still
+    /// have been pushed before.
     #[serde(default)]
     pub(crate) may_have_forgotten: bool,
     /// The refs whose old hash the client sent along, and has therefore seen.
@@ -109,7 +109,8 @@ pub(crate) struct HookReport {
     pub(crate) retryable: bool,
     /// Whether a rule left the commit out, as opposed to an error.
     pub(crate) is_skipped: bool,
-    /// See [`temps_control::Verdict::warnings`].
+    /// Warnings about the application's unmet requirements, and about its reliance on the defaults of version
+    /// 0.7.
     #[serde(default)]
     pub(crate) warnings: Vec<String>,
     pub(crate) environment: Option<String>,

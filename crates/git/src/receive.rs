@@ -196,8 +196,8 @@ impl Session<'_> {
     ) -> Result<(), String> {
         let (ledger, Push { project, directory, sender, stage, .. }) = (&self.caches.0.ledger, self.push);
         let state = ledger.state();
-        // A deployment proves that the project exists, even if this node has not yet applied the entry that
-        // created it.
+        // Treat the project as existing if any ref was deployed. This node's state may lag behind, and not
+        // yet contain the newly created project.
         let has_project =
             state.project(project).is_some() || refs.values().flatten().any(|r| r.deployment.is_some());
         if refs.is_empty() || !has_project || !pushed_refs::is_recorded(&state) {

@@ -36,7 +36,7 @@ pub enum BuildPlan {
         /// The detected project type and its generated Dockerfile. `None` if the project has its own
         /// Dockerfile.
         generated: Option<DetectedProject>,
-        /// The text that replaces the project's own Dockerfile, if `temps.toml` adds steps to it.
+        /// The project's own Dockerfile with the extra steps from `temps.toml`. `None` if there are none.
         extended: Option<String>,
         /// Names of variables and secrets that are passed to the build if the environment defines them, in
         /// addition to `[build] secrets`.
@@ -45,7 +45,7 @@ pub enum BuildPlan {
     },
 }
 
-/// The inputs of the plan. Later checks use these instead of reading the files again.
+/// The files from which the plan was made, kept so that later checks need not read them again.
 #[derive(Clone, Debug)]
 pub struct PlanInputs {
     /// The text of the project's own Dockerfile. Empty if one was generated.

@@ -42,7 +42,7 @@ pub(crate) struct Stage {
 
 #[derive(Clone, Debug)]
 pub(crate) struct CopiedPath {
-    /// Normalized by [`resolve`], so the root of the build context is the empty string.
+    /// The path to copy from, normalized by [`resolve`]. The root of the build context is the empty string.
     pub(crate) source: String,
     pub(crate) target: String,
     pub(crate) is_from_stage: bool,

@@ -135,7 +135,7 @@ fn known_files(directory: &Path) -> impl Iterator<Item = PathBuf> {
 /// [`ProjectError`] if no supported file exists, or the file cannot be read.
 pub fn import(path: &Path, options: &ImportOptions) -> Result<ImportResult, ProjectError> {
     let source_path = if path.is_dir() {
-        // If the user gave any option, do not skip a Compose file that has only backing services.
+        // If the user passed an import option, accept even a Compose file that has only backing services.
         let preferred = (*options == ImportOptions::default()).then(|| find_source(path)).flatten();
         preferred.or_else(|| known_files(path).next()).ok_or_else(|| {
             let names = KNOWN_FILES.map(|(file, _)| file).join(", ");

@@ -91,7 +91,8 @@ pub fn draft(directory: &Directory, options: InitOptions<'_>) -> Result<InitialF
     Ok(InitialFile { project, builder, summary, notes, needs, variables, text: document.text() })
 }
 
-/// Adds the settings that satisfy `need`. If they would make the file invalid, turns them into advice.
+/// Adds the settings that satisfy `need`. If they would make the file invalid, advises a manual setup
+/// instead.
 fn meet(document: &mut Document, need: &mut Need) {
     let mut trial = document.clone();
     need.settings()

@@ -24,7 +24,7 @@ use crate::detect::{self, Tree};
 use crate::file::ProjectFile;
 use crate::{Directory, build_plan::BuildPlan, pattern};
 
-/// Budget for the text that all rules together may search. It covers a project at the limits for files and sources.
+/// Maximum total bytes that all rules may search. This is enough for the largest project that is read.
 const MAX_SEARCHED_BYTES: u64 = 2 << 30;
 /// The message for a project that has exceeded the search budget.
 pub const NOT_EXAMINED: &str = "the application's needs were not examined, because that would take too long";

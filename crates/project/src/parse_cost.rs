@@ -5,12 +5,12 @@
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind::{Dot, LeftCurlyBracket, LeftSquareBracket};
 
-/// The limit for all manifests of a project together, because the members of a workspace are in memory at once.
+/// Maximum memory for all parsed manifests of a project. A workspace's manifests are all loaded at once.
 pub(crate) const MAX_PARSED_BYTES: usize = 192 << 20;
 const BYTES_PER_TABLE: usize = 1 << 10;
 const BYTES_PER_CHARACTER: usize = 32;
 
-/// Returns the estimate in bytes, or 0 for a file that is not a manifest.
+/// Estimates the bytes of memory that `text` needs when parsed. Returns 0 if the file is not a manifest.
 pub(crate) fn estimate(file_name: &str, text: &str) -> usize {
     let json_tables = || text.matches(['{', '[']).count() * BYTES_PER_TABLE;
     let values = text.len() * BYTES_PER_CHARACTER;
@@ -22,7 +22,8 @@ pub(crate) fn estimate(file_name: &str, text: &str) -> usize {
             openers.count() * BYTES_PER_TABLE + values
         }
         ("package.json" | "composer.json" | "angular.json", _) => json_tables() + values,
-        // Count only the tables, because just a few fields of each package are kept.
+        // Count only the JSON objects and arrays, because the parser discards most of the values in this
+        // file.
         ("composer.lock", _) => json_tables(),
         _ => 0,
     }

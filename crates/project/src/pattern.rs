@@ -27,8 +27,8 @@ pub(crate) struct Match<'a> {
     pub(crate) groups: [&'a str; 3],
 }
 
-/// Runs `work` with a search budget of `bytes`, and returns `None` if it exceeds that. Once the budget is used
-/// up, every search returns at once without a match.
+/// Runs `work`, whose searches may scan `bytes` of text in total. Returns `None` if they exceed that budget.
+/// Once the budget is used up, every search returns at once without a match.
 pub(crate) fn within_budget<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
     REMAINING_BYTES.set(bytes);
     let result = work();

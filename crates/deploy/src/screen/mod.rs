@@ -61,7 +61,8 @@ pub struct Screen {
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
     pub options: OutputOptions,
-    /// Whether the command has its own SIGINT handler. If so, a prompt must detect Ctrl-C by itself.
+    /// Whether the command has its own SIGINT handler. If so, Ctrl-C no longer terminates the process, so a
+    /// prompt must detect the key itself.
     pub handles_interrupts: bool,
 }
 

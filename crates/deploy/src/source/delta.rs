@@ -63,7 +63,8 @@ pub(super) async fn upload(
     }
 }
 
-/// Returns the delta and its size, if it is worth sending.
+/// Encodes `bundle` as a delta against `base`. Returns the delta and its size, or `None` if the delta is not
+/// much smaller than the bundle.
 async fn encode(bundle: &Bundle, base: &BundleBase) -> io::Result<Option<(Arc<File>, u64)>> {
     let (bundle, index, out) = (bundle.file.try_clone()?, base.index.clone(), tempfile::tempfile()?);
     let encode =

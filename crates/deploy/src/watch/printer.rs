@@ -33,10 +33,11 @@ pub(super) struct ProgressPrinter {
     board: ProgressBoard,
     status_lines: Option<StatusLines>,
     last_output_at: Instant,
-    /// The reasons why the deployment is waiting, and the time at which they were requested. They are hidden
-    /// if anything has been printed since that time.
+    /// The reasons why the deployment is waiting, and when they were requested from the cluster. Any output
+    /// after that time makes the reasons stale, so they are no longer shown.
     waits: (Vec<Wait>, Instant),
-    /// The blockers that the last heartbeat explained. Later heartbeats do not repeat the explanation.
+    /// The blockers that the last periodic status line (heartbeat) explained. They are remembered so that
+    /// later status lines do not repeat the explanation.
     explained_blockers: Vec<String>,
 }
 

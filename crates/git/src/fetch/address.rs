@@ -17,8 +17,8 @@ pub(super) fn resolve(address: &str, parent: &Url, server: &Url, server_path: &s
     };
     let prefix = match url.scheme() {
         "http" | "https" => "",
-        // Convert to a web address: drop the port, which is not the web server's, and prepend `server_path`,
-        // which SSH and Git addresses omit.
+        // Convert an SSH or Git URL to an HTTP(S) URL. Drop the port, because the web server uses a different
+        // one. Prepend the web server's base path (`server_path`), because these URLs omit it.
         "ssh" | "git+ssh" | "git" => {
             url.set_port(None).ok()?;
             server_path

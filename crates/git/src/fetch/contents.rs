@@ -28,8 +28,9 @@ use crate::protocol::FetchedCommit;
 const MAX_SUBMODULES: usize = 256;
 /// Directory in the hook's repository that receives the content of Git LFS files.
 const LFS_DIR: &str = "lfs";
-/// Total timeout for downloads from addresses that the default branch does not use. It is short, because
-/// these downloads block the repository's other commits, including those for production.
+/// Total timeout for downloading submodules and Git LFS files from URLs that the default branch does not use.
+/// The timeout is short, because the repository's other commits, including those for production, wait for
+/// these downloads.
 const UNTRUSTED_TIME: Duration = Duration::from_secs(120);
 const UNTRUSTED_HELP: &str = "the default branch does not use this address; add it there first";
 
@@ -42,7 +43,8 @@ struct Level {
     /// The address as it was written. Relative addresses of submodules are resolved against it.
     url: Url,
     remote: Remote,
-    /// The commit of this repository or submodule that the default branch uses, if any.
+    /// The commit at which the default branch has this repository or submodule, if any. The submodule and Git
+    /// LFS URLs that this commit lists are trusted.
     trusted_commit: Option<String>,
 }
 

@@ -78,8 +78,8 @@ impl Hook {
             Ok(tree) => return Ok(Some(tree)),
             Err(failure) => failure,
         };
-        // Retry only for a limited time, because a server that was shut down permanently cannot be
-        // distinguished from a temporary outage.
+        // Retry only for a limited time. A server that was shut down permanently looks the same as a
+        // temporary outage, so the retries would otherwise never end.
         if is_retryable(&failure) && !fetched.keeps_failing {
             return Err(failure);
         }

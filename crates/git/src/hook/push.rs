@@ -267,8 +267,9 @@ impl Hook {
         }
         let hint = rollback_hint(&project, environment);
         self.note_not_deployed(&seen, &format!("deployed to {environment} before; {hint}"));
-        // If the cluster may have dropped its records of old refs, skip tags that predate the last
-        // deployment. Such a tag looks new, and could be chosen over the new tag if it has a higher version.
+        // Skip tags that predate the last deployment if the cluster may have dropped its records of old refs.
+        // An old tag without a record looks newly pushed, and would be deployed instead of the new tag if its
+        // version is higher.
         let is_ambiguous = push.may_have_forgotten && new_tags.len() > 1;
         let (forgotten, new_tags): (Vec<_>, Vec<_>) = new_tags
             .into_iter()

@@ -32,8 +32,8 @@ pub(super) async fn store(
     result.map(drop)
 }
 
-/// Returns whether the client's clone is shallow or complete. Returns `None` if no commit has a parent. That
-/// says nothing about the clone, because some CI jobs create a new repository for each push.
+/// Returns whether the client's clone is shallow or complete. Returns `None` (unknown) if no pushed commit
+/// has a parent, because some CI jobs push from a new repository without history each time.
 pub(super) async fn clone_kind(workspace: &Workspace, request: &PushRequest) -> Option<CloneKind> {
     if !request.shallow_commits.is_empty() {
         return Some(CloneKind::Shallow);

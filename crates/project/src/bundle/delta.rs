@@ -27,13 +27,13 @@ use super::retime::Retimed;
 pub use temps_core::limits::MIN_BUNDLE_BYTES;
 
 const MAX_ARCHIVE_BYTES: u64 = 4 << 30;
-/// Limits decompression, so that a small input cannot use much time or disk space.
+/// Maximum ratio of decompressed to compressed size. It protects against decompression bombs.
 const MAX_COMPRESSION_RATIO: u64 = 32;
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 const AVERAGE_CHUNK_BYTES: usize = 64 << 10;
 const MAX_CHUNK_BYTES: usize = 256 << 10;
 const MAX_CHUNKS: usize = (MAX_ARCHIVE_BYTES / MIN_CHUNK_BYTES as u64) as usize;
-/// Limits a decoder's memory to 8 MiB.
+/// Base-2 logarithm of the largest zstd window. It limits a decoder's memory to 8 MiB.
 const MAX_WINDOW_LOG: u32 = 23;
 /// Enough bytes for the headers of a bundle's first entry, even with a long name and link target.
 const MAX_FIRST_ENTRY_BYTES: u64 = 64 << 10;
@@ -125,7 +125,7 @@ pub fn apply(
     Ok(bundle.file)
 }
 
-/// Reads the plain archive that a delta's steps describe.
+/// A reader that produces the new, uncompressed archive by applying a delta's steps to the base.
 struct Patched<R> {
     base: File,
     steps: R,
@@ -196,7 +196,7 @@ fn decompress(mut file: &File) -> io::Result<impl BufRead> {
     Ok(BufReader::new(decoder))
 }
 
-/// Returns the size of the largest plain archive that may come from `packed_bytes` of input.
+/// Returns the maximum size to which `packed_bytes` of compressed input may expand.
 fn archive_limit(packed_bytes: u64) -> u64 {
     packed_bytes.saturating_mul(MAX_COMPRESSION_RATIO).clamp(MIN_BUNDLE_BYTES, MAX_ARCHIVE_BYTES)
 }

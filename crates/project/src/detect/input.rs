@@ -61,14 +61,14 @@ impl<'a> DetectInput<'a> {
         self.file.overload_defaults
     }
 
-    /// Returns the part of a version range to evaluate. Older environments use only the last `||` alternative, so
-    /// that they keep their current version.
+    /// Returns the part of a version range to evaluate. Environments created before Temps 0.16 use only the
+    /// last `||` alternative, so that the tool version they already run does not change.
     pub(super) fn effective_range(self, range: &str) -> &str {
         range.rsplit_once("||").filter(|_| !self.has_new_defaults()).map_or(range, |(_, last)| last.trim())
     }
 
-    /// Like [`Self::web_command`], but returns `None` for environments that were created before version 0.16.
-    /// Only newer environments have their image adapted to the command.
+    /// Returns the web command that the generated image must support. Returns `None` for environments created
+    /// before Temps 0.16, because their images are not adapted to the command.
     pub(super) fn supported_web_command(self) -> Option<&'a str> {
         self.web_command().filter(|_| self.has_new_defaults())
     }

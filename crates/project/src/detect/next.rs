@@ -43,7 +43,8 @@ impl NextInputs {
         })
     }
 
-    /// Merges the inputs of two applications in one build. An input is needed only if both need it.
+    /// Combines the settings of two Next.js applications that share one build. Temps supplies the Server
+    /// Action key, or the deployment ID, only if neither application defines its own.
     pub(super) fn common(self, other: Self) -> Self {
         Self {
             needs_action_key: self.needs_action_key && other.needs_action_key,

@@ -16,7 +16,7 @@ const MAX_DEPTH: usize = 8;
 const MAX_ENTRIES: usize = 20_000;
 /// Maximum number of entries from one subdirectory, so that a directory of data cannot crowd out the others.
 const MAX_SUBDIRECTORY_ENTRIES: usize = 2_000;
-/// Only this many bytes of a file are read.
+/// Maximum number of bytes to read from a file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The limit for lock files, which are the largest files that matter.
 const MAX_LOCK_FILE_BYTES: u64 = 8 << 20;

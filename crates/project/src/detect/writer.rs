@@ -15,7 +15,8 @@ pub(super) const USER_ID: u32 = 10_001;
 /// archive lacks Debian 11's security updates. Older images need theirs, because they have some installed.
 const USE_DEBIAN_ARCHIVE: &str = "! grep -qsE ' (stretch|buster|bullseye) ' /etc/apt/sources.list \
      || sed -i '/bullseye-security/d; /-updates/d; s,//\\(deb\\|security\\)\\.,//archive.,' /etc/apt/sources.list";
-/// The name must contain `entrypoint`, or nodes would bypass this script when they run a process's command.
+/// File name of the entry point script. It must contain `entrypoint`, or nodes would bypass the script when
+/// they run a process's command.
 const ENTRYPOINT: &str = "temps-entrypoint";
 /// First words of a command line that only a shell understands.
 const SHELL_WORDS: [&str; 8] = ["exec", "cd", "export", "if", "for", "while", "source", "."];

@@ -89,7 +89,7 @@ pub struct ProjectFile {
     pub legacy_defaults: bool,
     /// Whether the file explicitly sets `[deploy] overlap_drains`.
     pub sets_overlap_drains: bool,
-    /// Whether [`ProjectFile::apply_overload_defaults`] was called.
+    /// Whether the defaults for environments created with version 0.16 or later have been applied.
     pub overload_defaults: bool,
 }
 

@@ -6,7 +6,7 @@ use toml::de::{DeTable, DeValue};
 use super::problem::Problem;
 use crate::parse_cost::{self, MAX_PARSED_BYTES};
 
-/// Limits validation time, because validation copies all processes once per environment.
+/// Maximum number of environments. It bounds validation, which copies all processes once per environment.
 const MAX_ENVIRONMENTS: usize = 256;
 
 /// Refuses a text whose parsing would take too much memory. Two parsed copies exist at the same time.

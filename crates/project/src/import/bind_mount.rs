@@ -15,8 +15,8 @@ use super::values::{has_word, is_inside, is_relative};
 /// Words that mark a directory name as holding persistent data.
 const DATA_WORDS: &str = "data appdata userdata pgdata db database databases sqlite storage state upload uploads \
     media mediafiles files attachments avatars documents photos backup backups instance letsencrypt acme";
-/// Words that mark a directory as needing no volume, because it is disposable, or a build or operator fills
-/// it.
+/// Words in the names of directories that need no volume. Their contents are disposable, or come from a build
+/// or from the operator.
 const OTHER_WORDS: &str = "src lib modules vendor venv deps bundle packages dist build out bin obj target next \
     nuxt public static staticfiles assets templates migrations cache tmp temp log logs coverage test tests env \
     htmlcov report certs ssl tls ssh secrets nginx";

@@ -83,7 +83,7 @@ pub(super) fn literals(text: &str) -> Vec<&str> {
     found.map(|found| found.groups.into_iter().max().unwrap_or_default()).collect()
 }
 
-/// Returns the constant with which an expression starts, or else its first string literal.
+/// Returns the boolean or number with which an expression starts, or else its first string literal.
 pub(super) fn value(expression: &str) -> Option<&str> {
     capture(r"(?i)^\s*(true|false|\d+)\b", expression).or_else(|| literals(expression).first().copied())
 }

@@ -27,7 +27,8 @@ const MAX_MANIFESTS: usize = 32;
 /// Maximum number of bytes that are examined in each source file.
 const MAX_SOURCE_BYTES: usize = 400 << 10;
 const MAX_TOTAL_SOURCE_BYTES: usize = 6 << 20;
-/// Source files with longer paths are skipped to save memory, because each variable read stores the path.
+/// Maximum length of a source file's path. It bounds memory, because the path is stored for each variable
+/// use.
 const MAX_SOURCE_PATH_BYTES: usize = 256;
 
 #[derive(Debug)]
@@ -61,7 +62,7 @@ pub(super) struct Source<'a> {
     pub(super) code: String,
 }
 
-/// A condition in a table of rules.
+/// One condition that a detection rule tests against the project.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Clue {
     /// True if the name of a declared package matches.
@@ -122,7 +123,7 @@ impl<'a> Project<'a> {
         project
     }
 
-    /// Returns the matching packages and files as text for the user, or `None` if any clue is false.
+    /// Lists the packages and files that match `clues`, for display. Returns `None` unless all clues hold.
     pub(super) fn evidence(&self, clues: &[Clue]) -> Option<String> {
         let mut parts = Vec::new();
         for clue in clues {

@@ -9,9 +9,9 @@ use crate::detect::{Tree, code_lines};
 use crate::dockerfile::{Dockerfile, resolve};
 use crate::pattern::{capture_all, find_all, is_match};
 
-/// Expansion stops once the text has reached this size.
+/// Maximum size of the text that `expand` collects.
 const MAX_EXPANDED_BYTES: usize = 64 << 10;
-/// Maximum number of `COPY` instructions through which one file is followed.
+/// Maximum number of `COPY` destinations that are recorded for one file.
 const MAX_COPIES: usize = 4;
 
 #[derive(Debug)]

@@ -128,7 +128,7 @@ impl Variable<'_> {
         self.samples().find(|value| is_match(pattern, value))
     }
 
-    /// Returns the values that other platforms' files state.
+    /// Returns the variable's values in other platforms' configuration files, excluding env files.
     pub(super) fn stated(&self) -> impl Iterator<Item = &Stated<'_>> {
         self.examples.iter().filter(|example| !is_match(ENV_FILE, example.path))
     }

@@ -183,7 +183,8 @@ fn placeholders(names: impl IntoIterator<Item = String>) -> String {
     Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(assign)).concat()
 }
 
-/// Returns the `--env-file` files that the upload lacks. Node exits if such a file is missing.
+/// Returns the files that scripts pass to `--env-file` but that are not uploaded. Node fails to start if such
+/// a file is missing.
 fn missing_env_files(package: &Package) -> Vec<String> {
     let lines =
         package.json["scripts"].as_object().into_iter().flatten().filter_map(|(_, line)| line.as_str());

@@ -98,9 +98,9 @@ impl Plan<'_> {
         }
     }
 
-    /// Returns the package in whose directory the commands from `temps.toml` run. This is normally the root.
-    /// It is the served member only if Temps detected both the member and its start command, and no command
-    /// needs the root.
+    /// Returns the package in whose directory the commands from `temps.toml` run. This is the served
+    /// workspace member if Temps detected both the member and its start command, and no command refers to a
+    /// script or directory that only the root has. In all other cases it is the workspace root.
     fn working_package(&self, input: DetectInput<'_>) -> &Package {
         let needs_root = |line: &str| {
             let runs_script_of = |package| scripts::expand(package, line) != line;

@@ -60,7 +60,8 @@ impl<'a> Workspace<'a> {
         };
         let documents_member =
             is_manual && input.has_new_defaults() && self.applications(manager, input).iter().any(is_product);
-        // Do not serve the root just because it lists a framework, which is often there for a member.
+        // Do not serve the root just because it depends on a framework. Often only a member uses the
+        // framework.
         let has_only_members = self.root.is_workspace() && (documents_member || !self.root.has_sources());
         if let Some(launch) = root_launch.filter(|launch| !(launch.is_framework_default && has_only_members))
         {
@@ -113,7 +114,8 @@ impl<'a> Workspace<'a> {
     fn applications(&self, manager: &PackageManager, input: DetectInput<'_>) -> Vec<Application<'_>> {
         let apps = self.members.iter().filter_map(|member| {
             let launch = launch::resolve(member, manager, input).ok()??;
-            // Require a start script or a page, because libraries also have entry files and bundlers.
+            // Require a framework, a start script or a page, because an entry file or a bundler is common in
+            // libraries too.
             let is_app = match launch.start {
                 Start::Site(_) | Start::None => {
                     launch.row().is_some_and(|row| !row.is_bundler) || member.has_page()

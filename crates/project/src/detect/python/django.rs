@@ -99,7 +99,8 @@ impl<'a> Django<'a> {
         Some(server_command(project, asgi.is_some(), directory, &format!("{module}:application")))
     }
 
-    /// Adds static file serving to the application that the user's command `line` starts, unless it has that.
+    /// Makes the application that the user's command `line` starts serve static files, unless it already
+    /// does.
     pub(super) fn support_command(self, project: &Project<'a>, line: &str, start: &mut Start<'a>) {
         let served = ["wsgi.py", "asgi.py"].into_iter().find_map(|name| {
             let path = self.find_file(project, name)?;

@@ -15,10 +15,10 @@ const SERVERS: [(&str, &str, &[&str]); 2] = [
     ("gunicorn", "gunicorn", &["gunicorn"]),
     ("uvicorn", "'uvicorn[standard]'", &["uvicorn", "fastapi[standard]", "fastapi[all]", "python-fasthtml"]),
 ];
-/// The keep-alive timeout is longer than the edge's, so that Gunicorn never closes a connection while the edge
-/// sends a request on it.
+/// The Gunicorn command with threads. Its keep-alive timeout is longer than the edge proxy's, so that
+/// Gunicorn never closes a connection while the proxy sends a request on it.
 const THREADED_GUNICORN: &str = "gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30";
-/// Twice the number of threads, so that each thread has one request queued and never idles.
+/// Maximum concurrent requests per instance: twice the thread count, so that no thread waits for work.
 const THREADED_GUNICORN_CONCURRENCY: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -30,8 +30,8 @@ pub(super) struct Start<'a> {
     pub(super) django: Option<Django<'a>>,
     /// The lines of the module that adds static files to a Django application, if the command uses it.
     pub(super) static_module: Option<Vec<String>>,
-    /// The `wsgi.py` or `asgi.py` that the project's own command serves. The build appends an import of the
-    /// static module to it.
+    /// The `wsgi.py` or `asgi.py` that the project's own command serves. The build appends a line to this
+    /// file that imports the generated module for serving static files.
     pub(super) static_importer: Option<&'a str>,
     /// The directory from which the application is imported. Empty for the project's root.
     pub(super) import_directory: &'a str,

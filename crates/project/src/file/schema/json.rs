@@ -5,8 +5,8 @@ use serde_json::{Map, Value, json};
 use super::{Key, ROOT_KEYS, ValueKind};
 use crate::file::{FileView, parse};
 
-/// A sample file with all optional sections. Every value that the parser adds to it is reported as a default.
-/// Keys whose default depends on the process name are set here, so that the schema shows no default for them.
+/// A sample file with all optional sections. Every value that the parser fills in becomes a default in the
+/// schema. The sample sets the keys whose default depends on the process name, so that they get no default.
 pub(super) const SAMPLE: &str = "
 project.name = 'app'
 processes.web.http = true

@@ -144,8 +144,8 @@ pub(super) fn import_routes(
     {
         draft.close(&format!("only a path led to {name}; set `path_prefix`"));
     } else if !service.has_domain() {
-        // If a published port's number is unknown, treat it as the HTTP port only if that makes the site less
-        // public.
+        // A published port whose number is unknown may be the HTTP port. Count it only if it is bound to a
+        // single host address, so that the guess can restrict access to the site but never widen it.
         let unknown = service.unknown_port.filter(|audience| *audience == Audience::OneAddress);
         match published.map(|port| port.audience).chain(unknown).max() {
             Some(Audience::Everybody) => {}

@@ -10,7 +10,8 @@ use crate::pattern::{Pattern, capture, capture_all, find, is_match};
 
 const HOSTS_NAME: Pattern = r"(ALLOWED|TRUSTED)_HOSTS?$|(SITE|APP)_HOSTS$";
 const ORIGINS_NAME: Pattern = r"(TRUSTED|ALLOWED|CORS|CSRF)_ORIGINS?$";
-/// Captures three parts of a name: its prefix, the words for the application itself, and the kind of address.
+/// Matches names such as `SHOP_PUBLIC_URL`. Captures the prefix (`SHOP`), the words that refer to the
+/// application itself (`PUBLIC_`), and the kind of address (`URL`).
 const ADDRESS_NAME: Pattern = r"^(?:(\w+?)_)??((?:(?:NEXT|NUXT|VITE|REACT|DJANGO|PAYLOAD|PHX|WAGTAILADMIN|BETTER|AUTH|NEXTAUTH|PUBLIC|APP|APPLICATION|BASE|SITE|WEB|WEBSITE|WEBAPP|SERVER|FRONTEND|CLIENT|BACKEND|API|ROOT|HOST|EXTERNAL|CANONICAL|MAIN|DEFAULT|PRIMARY|INSTANCE|DOMAIN|PROD|PRODUCTION|WEBAUTHN|RP)_)*)(URL|ORIGIN|DOMAIN|DOMAIN_NAME|HOST|HOSTNAME|SERVER_NAME|SITE_ROOT|RP_ID)$";
 /// An address that cannot be meant for production.
 pub(super) const PLACEHOLDER_ADDRESS: Pattern = r"(?i)localhost|127\.0\.0\.1|0\.0\.0\.0|example\.|your|my-?(app|domain|site)|domain\.|\.(local|test)\b|[<$]";

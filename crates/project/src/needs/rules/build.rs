@@ -214,7 +214,7 @@ fn check_variables(project: &Project<'_>, findings: &mut Findings) {
         }
         evidence.get_or_insert_with(|| variable.evidence());
         let value = if let Some(Remedy::Setting(line)) = remedy { line.value.as_str() } else { None };
-        // Give the build a scratch database, because it has no volume.
+        // Give the build a temporary SQLite file, because volumes are not mounted during a build.
         match value
             .and_then(|value| capture(r"^(file:|)/.*\.(?:db|sqlite3?)$", value))
             .filter(|_| !is_compiled_in)

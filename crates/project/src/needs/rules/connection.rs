@@ -53,8 +53,8 @@ impl<'a> Connection<'a> {
                 connection.parts.push((variable, part));
             }
         }
-        // Ignore variables that the code never reads: example files also list some for the database
-        // container.
+        // If the code reads the server's address, drop the variables that it never reads. Example files also
+        // list variables that only configure the database container.
         if connection.addresses().any(|variable| !variable.reads.is_empty()) {
             connection.parts.retain(|(variable, _)| !variable.reads.is_empty());
         }

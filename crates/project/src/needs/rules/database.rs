@@ -156,7 +156,7 @@ fn postgres_remedies(project: &Project<'_>, connection: &Connection<'_>) -> Vec<
 /// Returns a template that adapts the managed database's URL, or `None` if the application can use it as is.
 /// In the template, `SOURCE` stands for the variable that holds the original URL.
 fn adapted_url(project: &Project<'_>, variable: &Variable<'_>) -> Option<String> {
-    // Turn off verification, because the database's certificate is self-signed.
+    // Turn off TLS certificate verification, because the managed database's certificate is self-signed.
     if project.has_package(r"^pg$")
         && project.has_code(r"(?m)\bssl: *(true|isProd\w*|.*production.)\s*[,}\n]")
     {
@@ -198,7 +198,7 @@ fn driver_scheme<'a>(project: &Project<'_>, variable: &'a Variable<'_>) -> Optio
     }
 }
 
-/// Returns a remedy if `variable` is a setting that would stop the application from using the managed
+/// Returns a remedy that changes `variable`, if its value would stop the application from using the managed
 /// database.
 fn select_postgres(project: &Project<'_>, variable: &Variable<'_>) -> Option<Remedy> {
     if variable.is_named(r"(^|_)(USE_(POSTGRES\w*|PG)|POSTGRES(_ENABLED)?)$") {

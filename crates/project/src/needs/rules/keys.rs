@@ -21,13 +21,13 @@ const FORMATS: [(Pattern, KeyFormat); 4] = [
     (r"(?i)hex|\b(64|50)\b", KeyFormat::Hex),
     (r"(?i)base64", KeyFormat::Base64),
 ];
-/// Maps the code that decodes a cipher's key to the format that yields exactly 32 bytes.
+/// Maps patterns for code that decodes an encryption key to the key format that decodes to 32 bytes.
 const DECODINGS: [(Pattern, KeyFormat); 3] = [
     (r"(?i)from\([\w.]*(key|raw|secret)\w*!?, .hex|fromhex\(", KeyFormat::Hex),
     (r"(?i)from\([\w.]*(key|raw|secret)\w*!?, .base64", KeyFormat::Base64),
     (r"Cipheriv\([^,]+,\s*Buffer\.from\([\w.]+!?\)|ENCRYPTION_KEY\.length !== 32", KeyFormat::ShortHex),
 ];
-/// Pairs of variables of which a framework needs only one.
+/// Pairs of interchangeable variables. A framework needs only one variable of each pair.
 const ALTERNATIVES: [(&str, &str); 4] = [
     ("SECRET_KEY_BASE", "RAILS_MASTER_KEY"),
     ("NEXTAUTH_SECRET", "AUTH_SECRET"),

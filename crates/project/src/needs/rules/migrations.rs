@@ -21,7 +21,7 @@ const ONLY_MIGRATES: Pattern = r"(?x)
     |artisan\ migrate\ --force|prisma\ migrate\ deploy|(drizzle-kit|payload)\ migrate|knex\ migrate:latest
     |(node-pg-migrate|db-migrate|dbmate)\ up|mikro-orm\ migration:up|typeorm[\w./-]*(\ -d\ [\w./-]+)?\ migration:run)
     (\ (--no-?input|(--config|--schema|--knexfile|-d)[\ =][\w./-]+))*$";
-/// Tools that can also change a schema without a migration file, and their commands that generate such a file.
+/// Tools that can be used without migration files, each with its command for generating those files.
 const GENERATORS: [(Pattern, &str); 2] =
     [(r"^drizzle-kit$", "npx drizzle-kit generate"), (r"^prisma$", "npx prisma migrate dev")];
 const GENERATED_FILE: Pattern = r"meta/_journal\.json$|/migration\.sql$|(^|/)0000_\w+\.sql$";

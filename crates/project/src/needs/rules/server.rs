@@ -156,7 +156,7 @@ fn check_cookies(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Reports a wrong port if the start command hard-codes it. Other mismatches fail the health check instead.
+/// Reports a start command that hard-codes a port other than the one that Temps would use.
 fn check_port(project: &Project<'_>, findings: &mut Findings, section: &str) {
     let ports = &project.dockerfile.image.ports;
     let chosen = ports.first().filter(|_| ports.len() == 1).map_or(8080, |port| *port);

@@ -17,8 +17,8 @@ use crate::pattern::{Pattern, capture, capture_all, is_match};
 /// The new location for data that the application would otherwise write into its source directory.
 const DATA_DIRECTORY: &str = "/data";
 const MAX_VOLUMES: usize = 16;
-/// Paths that get no volume. Many Dockerfiles for Java have `VOLUME /tmp`, which should not tie an application to
-/// one machine.
+/// Temporary directories, which get no volume. Many Dockerfiles for Java have `VOLUME /tmp`, and a volume
+/// there would needlessly tie the application to one machine.
 const TEMPORARY_PATH: Pattern = r"^(/var)?/(tmp|run|cache)(/[^/]+)?$";
 /// Mount paths from other platforms' files that hold no user data: logs, caches, build output, single files.
 const REPLACEABLE_PATH: Pattern = r"(?i)/(logs?|\.?cache|certs?|ssl|migrations|custom|localtime|timezone)(/|$)|(static[\w-]*|assets|public)$|\w\.\w+$|/\.env";
@@ -228,7 +228,7 @@ fn current_path(project: &Project<'_>, variable: &Variable<'_>) -> Option<String
 }
 
 fn is_settled(project: &Project<'_>, findings: &Findings, variable: &Variable<'_>) -> bool {
-    // Assume that a variable set in the cluster points to an existing volume, because its value is hidden.
+    // Assume that a variable set in the cluster points to an existing volume, because only its name is known.
     let may_be_on_volume =
         project.input.cluster_variables.contains(&variable.name) && !project.spec.volumes.is_empty();
     may_be_on_volume
@@ -236,8 +236,8 @@ fn is_settled(project: &Project<'_>, findings: &Findings, variable: &Variable<'_
         || current_path(project, variable).is_some_and(|path| is_kept(project, findings, &path))
 }
 
-/// Returns a remedy that sets `variable` to `value`. This keeps the data on the volume even if the variable's
-/// default was misread.
+/// Returns a remedy that sets `variable` to `value` explicitly, so that the data goes to the volume even if
+/// Temps detected the variable's default incorrectly.
 fn pin(project: &Project<'_>, variable: &Variable<'_>, value: &str) -> Option<Remedy> {
     // Do not set a variable that JavaScript passes to `join`, which would append the absolute path to another
     // directory.
@@ -411,7 +411,7 @@ fn volumes<'a>(project: &Project<'a>, findings: &'a Findings) -> impl Iterator<I
     project.spec.volumes.iter().map(|(name, path)| (name.as_str(), path.as_str())).chain(proposed)
 }
 
-/// Returns the directory for a database file. It is never the volume for uploads, which may be public.
+/// Returns the directory for a database file. Avoids the volume for uploads, which may be served publicly.
 fn data_volume(project: &Project<'_>, findings: &Findings) -> String {
     let mut paths = volumes(project, findings).map(|(_, path)| path);
     paths.find(|path| is_match(r"^(/app)?/(data|db)$", path)).unwrap_or(DATA_DIRECTORY).to_owned()
@@ -422,8 +422,8 @@ fn is_kept(project: &Project<'_>, findings: &Findings, path: &str) -> bool {
         || volumes(project, findings).any(|(_, volume)| is_within(path, volume))
 }
 
-/// Reports `need`, and proposes a volume at `path` unless one covers it. Reports nothing if no remedy
-/// remains.
+/// Reports `need`, and adds a volume at `path` to its remedies unless a volume already covers that path. A
+/// need without any remedy is not reported.
 fn add_with_volume(project: &Project<'_>, findings: &mut Findings, need: Need, name: &str, path: &str) {
     let need =
         need.with((!is_kept(project, findings, path)).then(|| new_volume(project, findings, name, path)));
