@@ -30,7 +30,7 @@ pub(crate) async fn set_recovery_key(
     limits::check_text_length("the verifier", &verifier)?;
     // Reject the same key with a different verifier, because applying the command would silently keep the old
     // verifier. One of the two verifiers is wrong, and the server cannot tell which without the secret key.
-    let state = context.read_best_effort().await.state;
+    let state = context.read_fresh().await?;
     let same_key = state.recovery_key.as_ref().filter(|key| key.recipient == recipient);
     if same_key.is_some_and(|key| !key.verifier.eq_ignore_ascii_case(&verifier)) {
         return Err(Status::already_exists(

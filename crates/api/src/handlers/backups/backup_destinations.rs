@@ -45,7 +45,7 @@ pub(crate) async fn add(
 /// Prevents working settings from being replaced by a `target` whose bucket refuses uploads. Accepts `target`
 /// if the test is inconclusive, because the bucket may not exist or be reachable yet.
 async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarget) -> ApiResult<()> {
-    let state = context.read_best_effort().await.state;
+    let state = context.read_fresh().await?;
     let Some(current) = state.backup_destinations.get(name) else { return Ok(()) };
     // Skip the test upload during a recovery rehearsal, which must never write to the real cluster's bucket.
     if current.target == *target || recovery::is_rehearsal(&state) {
@@ -54,12 +54,12 @@ async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarg
     let Some(Err(refusal)) = test_upload(target).await else { return Ok(()) };
     // Allow the replacement if the current settings fail too, for example because the bucket is full. Test
     // them again, because the recorded failure may have been temporary.
-    if current.failure.is_some() && test_upload(&current.target).await != Some(Ok(())) {
+    if current.failure.is_some() && matches!(test_upload(&current.target).await, Some(Err(_))) {
         return Ok(());
     }
     Err(Status::already_exists(format!(
         "{target} refuses the new key ({refusal}), so {name} keeps its current key and settings; check the access key, \
-         the secret key, the region and the key's permission to write"
+         the secret key, the region and the key's permission to write, and allow a new key a minute to become valid"
     )))
 }
 
