@@ -126,11 +126,11 @@ pub struct InstanceLogs {
 }
 
 impl InstanceLogs {
-    /// Streams the last `tail` log lines of an instance, then follows new lines as `until` specifies. The
-    /// stream is empty if the instance is not on this node.
+    /// Streams the last `tail` log lines of an instance, and keeps following the log if `until` is
+    /// `Until::Exited`. The stream is empty if the instance is not on this node.
     ///
-    /// If the response to a failed health check is stored, its lines come first, even if they are newer than
-    /// the log lines. They are omitted if `tail` is 0.
+    /// If a response to a failed health check is stored, the stream begins with that response, even if it is
+    /// newer than the log lines. The stored response is omitted if `tail` is 0.
     #[must_use]
     pub fn lines(
         &self,

@@ -35,8 +35,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 const CONCURRENCY: usize = 4;
 /// Maximum number of pages to crawl while looking for references to hashed files.
 const MAX_PAGES: usize = 8;
-/// Maximum number of asset links, and of page links, to read from one page. The limit rarely loses files,
-/// because one link into a directory is enough to find all files in it.
+/// Maximum number of asset links to read from one page. Links to other pages have the same limit. Files are
+/// rarely missed as a result, because one link into a directory is enough to find all files in it.
 const MAX_LINKS: usize = 5_000;
 
 /// Builds the asset archive of one release.
@@ -49,13 +49,14 @@ pub(crate) struct AssetCollector {
 }
 
 impl AssetCollector {
-    /// Collects the assets, and then checks the home page.
+    /// Collects the assets, and then records the HTTP status of the application's home page.
     pub(crate) async fn run(self) -> ArchiveResult {
         let result = self.collect_with_retries().await;
         ArchiveResult { home_status: self.home_status().await, ..result }
     }
 
-    /// Returns the status of the home page. Retries a server error until the warm-up period is over.
+    /// Returns the HTTP status of the home page. Retries after a 5xx response until the warm-up period is
+    /// over. Returns `None` if the task sets no warm-up period, or if a request fails.
     async fn home_status(&self) -> Option<u16> {
         let deadline = Instant::now() + Duration::from_millis(self.task.warm_up?);
         let path = format!("{}/", self.task.path_prefix);

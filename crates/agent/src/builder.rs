@@ -48,8 +48,9 @@ use log::BuildLog;
 
 /// Minimum delay between attempts to remove layers that are still in use.
 const LAYER_REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(600);
-/// The first Docker version that deprecates `POST /session`. From this version on, a build fails if it gets
-/// no session, so that an upgrade of Docker cannot silently turn off the isolation of builds.
+/// The first Docker version that deprecates `POST /session`, which opens a BuildKit session. From this
+/// version on, a build that gets no session fails instead of falling back to the legacy builder. That builder
+/// shares its cache between projects, so the fallback would silently turn off the isolation of builds.
 const DEPRECATES_SESSIONS: u32 = 29;
 
 #[derive(Debug)]
@@ -132,7 +133,8 @@ impl DockerBuilder {
             Source::Image { reference, id, .. } => {
                 log.write_status(&format!("storing {reference} ({id})"));
                 self.images.repair(FailedPulls::Skip).await.map_err(transient_failure)?;
-                // Sync first: an operator may have just loaded the image, so it may not be on disk yet.
+                // Sync the engine's disks before the export, because an operator may have just loaded the
+                // image, and its layers may not be on disk yet.
                 self.images.sync_engine_disks().await;
                 self.export_image(id, task, on_built, log).await
             }
@@ -145,7 +147,8 @@ impl DockerBuilder {
                 let _build_guard = self.images.protect_untagged_images().await;
                 let result =
                     self.build_with_timeout(task, context, (dockerfile, options), *timeout, log).await;
-                // Sync even if the build failed, because it still leaves layers in the cache.
+                // Sync the engine's disks after a failed build too, because it also leaves layers in the
+                // cache.
                 self.images.sync_engine_disks().await;
                 let image_id = result?;
                 log.write_status(&format!("built {image_id}"));
@@ -212,8 +215,9 @@ impl DockerBuilder {
             options: &options,
             cache: CacheKeys::new(self.images.key(), task),
             no_cache: options.last_rebuild == Some(task.release),
-            // Always pull once a rebuild has been requested. A rebuild does not update the engine's local tag
-            // of the base image, so without a pull, later builds would go back to the old base image.
+            // Always pull base images if the environment was ever deployed with `--rebuild`. A rebuild does
+            // not update the engine's local tag of the base image, so without a pull, later builds would go
+            // back to the old base image.
             pull: options.pull || options.last_rebuild.is_some(),
             remote_context: self.images.uses_containerd().await,
         };
@@ -233,8 +237,10 @@ impl DockerBuilder {
         resources::finish_limiter(limiter, result, log).await
     }
 
-    /// Runs the build, and retries it in three cases: the frontend named by `# syntax=` cannot be fetched, an
-    /// optional pull of a base image fails, or the disk filled up and emptying the build cache freed space.
+    /// Runs the build, and retries it after three kinds of failure. If the frontend named by `# syntax=`
+    /// cannot be fetched, the retry uses the built-in frontend. If an optional pull of a base image fails,
+    /// the retry uses the local image. If the disk fills up, the build is retried only if emptying the build
+    /// cache frees more space.
     async fn build_with_retries(
         &self,
         mut request: BuildRequest<'_>,

@@ -193,9 +193,9 @@ impl HealthMonitor {
     /// Whether to ignore a health check's timeout because the check was probably queued behind requests.
     /// `timed_out_check` is the start time of the check, if it timed out.
     ///
-    /// A timeout is ignored if the edge reports the instance as busy, because a replacement would face the
-    /// same backlog. It is also ignored if requests are waiting for the instance, and its checks have been
-    /// timing out for less than `max_silence`.
+    /// A timeout is always ignored if the edge reports that the instance is working through a backlog,
+    /// because a replacement instance would face the same backlog. If the edge only reports unanswered
+    /// requests, timeouts are ignored until they have lasted for `max_silence`.
     fn excuses_timeout(&self, timed_out_check: Option<Instant>, silent_since: &mut Option<Instant>) -> bool {
         let (report, id) = (self.edge_reports.borrow(), self.task.instance.id);
         let is_busy = report.busy_instances.contains(&id);

@@ -79,9 +79,9 @@ pub struct ImageManager {
     large_changes: LargeChanges,
     /// Held while an image is pushed in the background.
     warm_up_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Held during the repair after a power loss.
+    /// Held while images that a power loss may have damaged are being repaired.
     repair_lock: tokio::sync::Mutex<()>,
-    /// Whether the first repair since the server's start has finished.
+    /// Whether `repair` has succeeded in the background since the server started.
     is_repaired: tokio::sync::watch::Sender<bool>,
     /// Serializes image imports.
     import_lock: tokio::sync::Mutex<()>,

@@ -9,8 +9,8 @@ use std::ops::Range;
 /// Minimum length that a line of a secret must have to be masked. Shorter text, such as `1` or `}`, occurs
 /// all over a log.
 pub(crate) const MIN_PATTERN_BYTES: usize = 4;
-/// Any substring of a secret that is at least this long is masked. This also bounds the work per byte of
-/// output.
+/// Maximum length of a search pattern. A longer line of a secret is masked wherever this many of its
+/// consecutive bytes appear. The limit also bounds the work per byte of output.
 pub(crate) const MAX_PATTERN_BYTES: usize = 16;
 /// Maximum length of an unterminated line that is buffered before it is logged.
 const MAX_PENDING_BYTES: usize = 16 << 10;

@@ -315,8 +315,8 @@ impl Reconciler {
         if self.list_schedule.has_listed() { self.freshness } else { Freshness::MaybeStale }
     }
 
-    /// Whether the assignment is current, and the cluster has acknowledged all reports of the last
-    /// reconciliation.
+    /// Whether this node's assignment is up to date, and the cluster has acknowledged every observation that
+    /// the last reconciliation sent.
     pub(crate) fn has_reported_everything(&self) -> bool {
         self.freshness() == Freshness::Current && self.outbox.is_idle()
     }

@@ -232,8 +232,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Fails if the instance is running or something cannot be removed.
     async fn remove(&self, instance: InstanceId) -> io::Result<()>;
 
-    /// Completes when [`Runtime::remove`] starts to copy an exited instance's data, which can take minutes.
-    /// Stays pending if no copy starts.
+    /// Completes when [`Runtime::remove`] starts to copy data out of an exited instance's container. The copy
+    /// can take minutes. Never completes if no copy starts.
     async fn wait_keeping_data(&self, _: InstanceId) {
         std::future::pending().await
     }
@@ -244,10 +244,10 @@ pub trait Runtime: Send + Sync + 'static {
     /// Fails if the data cannot be removed.
     async fn discard(&self, digest: &str) -> io::Result<()>;
 
-    /// Removes old logs, unused networks, and what deleted previews have left behind. `state` must be up to date.
+    /// Removes old logs, unused networks, and the volumes of deleted previews. `state` must be up to date.
     ///
     /// # Errors
-    /// Fails if something cannot be removed now.
+    /// Fails if one of these cannot be removed now.
     async fn remove_leftovers(&self, _state: &ClusterState) -> io::Result<()> {
         Ok(())
     }

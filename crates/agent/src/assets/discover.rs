@@ -26,7 +26,8 @@ pub(super) const FRAMEWORK_DIRS: [(&str, &str); 9] = [
     ("/usr/share/nginx/html", ""),
 ];
 
-/// Maximum total length of the paths that are compared or stored for one release. Bounds time and memory.
+/// Maximum total length of the paths that are compared or stored for one release. This limits the time and
+/// memory that the search for assets takes.
 const MAX_WORK_BYTES: usize = 2 * Asset::MAX_LISTING_BYTES;
 
 /// Files to request from the instance.

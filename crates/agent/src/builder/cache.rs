@@ -10,8 +10,9 @@ use temps_core::nodes::assignment::BuildTask;
 use crate::images::NodeKey;
 
 pub(super) struct CacheKeys {
-    /// Namespace for `RUN --mount=type=cache`. Depends on the cache scope. Previews share a scope but
-    /// may have secrets of their own, which compiler caches can contain, so theirs depends on the secret values too.
+    /// Namespace for `RUN --mount=type=cache`. Depends on the cache scope. For a preview it also depends on
+    /// the secret values: previews share a scope, and a compiler cache could leak one preview's secrets to
+    /// another.
     pub(super) mount_namespace: String,
     /// An `/etc/hosts` entry derived from the cache scope and the secret values. BuildKit includes extra
     /// hosts in the cache key of every `RUN` step, but does not record them in the image.
@@ -22,7 +23,8 @@ impl CacheKeys {
     pub(super) fn new(key: &NodeKey, task: &BuildTask) -> Self {
         let secrets = || task.secrets.iter().flat_map(|(name, value)| [name.as_str(), value.0.as_str()]);
         let scope = task.cache_scope.as_str();
-        // Include the last rebuild in the key, so that a rebuild invalidates the cache on every node.
+        // Include the ID of the last `--rebuild` release in the cache keys, so that a rebuild invalidates the
+        // cache on every node.
         let cache = task.source.last_rebuild().map_or_else(|| scope.to_owned(), |id| format!("{scope}/{id}"));
         let layer_key = key.digest(["layers", cache.as_str()].into_iter().chain(secrets()));
         let is_shared = scope.ends_with(PREVIEW_ENVIRONMENT);

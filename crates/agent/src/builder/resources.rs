@@ -1,5 +1,5 @@
-//! Keeps a build from using the memory and disk space that production needs. If a limit stops the build,
-//! explains why.
+//! Keeps a build from using the memory and disk space that production needs. Also produces the error message
+//! for a build that one of these limits has stopped.
 
 use std::io;
 use std::sync::Arc;
@@ -26,16 +26,16 @@ const PASSIVE_INSTRUCTIONS: [&str; 9] =
     ["CMD", "COPY", "ENTRYPOINT", "ENV", "EXPOSE", "LABEL", "USER", "VOLUME", "WORKDIR"];
 
 impl DockerBuilder {
-    /// Starts the limiter for a build. Returns `None` if limits are disabled or unnecessary, or if the
-    /// limiter fails to start. The build then runs without limits.
+    /// Starts the container that limits the resources of build steps. Returns `None` if limits are disabled,
+    /// the build needs none, or the container fails to start. The build then runs without limits.
     pub(super) async fn start_limiter(
         &self,
         dockerfile: &str,
         options: &BuildOptions,
         log: &mut BuildLog,
     ) -> Option<BuildLimiter> {
-        // Skip the limiter if the build only copies files. Do not skip it if there are build arguments,
-        // because an argument can select a custom frontend, which can run anything.
+        // A build that only copies files needs no limiter. A build with arguments always needs one, because
+        // an argument can select a custom BuildKit frontend, which can run any program.
         if options.args.is_empty() && only_copies_files(dockerfile) {
             return None;
         }
@@ -50,8 +50,9 @@ impl DockerBuilder {
             .ok()
     }
 
-    /// Waits until the disk is so full that the build must stop, and returns the reason. `disk` is the space
-    /// at the start of the build.
+    /// Waits until the disk is so full that the build must stop, and returns the error message. `disk` is the
+    /// disk's size and free space at the start of the build. Never returns if `disk` is `None` or limits are
+    /// disabled.
     pub(super) async fn wait_for_full_disk(&self, task: &BuildTask, disk: Option<DiskSpace>) -> String {
         let Some(disk) = disk.filter(|_| self.limiter_runtime.is_some()) else {
             return std::future::pending().await;
@@ -96,7 +97,8 @@ impl DockerBuilder {
     }
 }
 
-/// Stops the limiter, and adds its report to the build's log and result.
+/// Stops the limiter, and logs any limit that it could not set. If a step reached a limit, names that limit
+/// in the error of a failed build, or logs a warning for a successful build.
 pub(super) async fn finish_limiter(
     limiter: Option<BuildLimiter>,
     result: Result<String, BuildFailure>,

@@ -46,7 +46,8 @@ impl Body {
             return Err("a binary body");
         }
         if self.content_type.contains("html") || html::is_document(&text) {
-            // Mask secrets that look like markup before stripping tags, which would make them unrecognizable.
+            // Mask secrets that contain `<` or `&` before converting the HTML to text. The conversion could
+            // alter such a secret, which would then no longer be recognized.
             for secret in secrets.iter().filter_map(|secret| str::from_utf8(secret).ok()) {
                 if secret.len() >= MIN_PATTERN_BYTES && secret.contains(['<', '&']) {
                     text = text.replace(secret, "***");
@@ -70,8 +71,8 @@ impl Body {
         if excerpt.is_empty() { Err("a body that has no text") } else { Ok(excerpt) }
     }
 
-    /// Returns the decoded bytes, and whether they are the whole body. Checks do not ask for compression, but some
-    /// applications use it regardless.
+    /// Returns the decompressed bytes, and whether they are the whole body. Health checks do not ask for
+    /// compression, but some applications compress their responses anyway.
     fn decompress(&self) -> Option<(Cow<'_, [u8]>, bool)> {
         let input = self.bytes.as_slice();
         let decoder: Box<dyn Read + '_> = match self.encoding.as_str() {

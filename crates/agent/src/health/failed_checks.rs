@@ -34,8 +34,8 @@ impl FailedChecks {
         Ok(Self { stored: RetainedLogs::open(dir)?, recorded: broadcast::Sender::new(MAX_UNREAD_RESPONSES) })
     }
 
-    /// Replaces the stored response of an instance. `spec` belongs to the instance's release. Does blocking
-    /// I/O.
+    /// Replaces the stored response of an instance. `spec` is the configuration of the instance's release.
+    /// Does blocking I/O.
     pub(super) fn record(
         &self,
         task: &InstanceTask,

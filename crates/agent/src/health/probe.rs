@@ -29,7 +29,7 @@ use redirect::{Redirect, RedirectChain};
 
 /// Lets applications recognize health checks in their logs.
 const USER_AGENT: &str = concat!("temps-health/", env!("CARGO_PKG_VERSION"));
-/// How long to wait for the body of a response that has already failed the check.
+/// How long to wait for the body of a response whose status code has already failed the health check.
 const FAILED_BODY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Minimum delay between attempts to connect to an application that is not listening yet.
 const MIN_CONNECT_DELAY: Duration = Duration::from_millis(5);
@@ -199,8 +199,8 @@ fn evaluate_response(response: &Response<Body>, expected_status: u16) -> CheckRe
 }
 
 /// Whether the response suggests that the port expects TLS. A TLS server responds to plain HTTP with status
-/// 400, and a body that is empty or mentions the protocol. Try a TLS handshake only after such a response,
-/// because a plain HTTP server would log an error for each handshake.
+/// 400, and a body that is empty or mentions HTTPS, SSL or TLS. Callers should try a TLS handshake only after
+/// such a response, because a plain HTTP server would log an error for each handshake.
 fn may_ask_for_tls(response: &Response<Body>) -> bool {
     if response.status() != StatusCode::BAD_REQUEST {
         return false;

@@ -31,8 +31,8 @@ pub(crate) const CGROUP_MOUNT: &str = "/cgroup";
 pub(crate) const READY_LINE: &str = "ready";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Number of polls between scans of all processes. The other polls examine only new PIDs, and so would miss a
-/// reused PID.
+/// Number of polls between full scans of all processes. A full scan catches reused PIDs, which the other
+/// polls miss because they examine only PIDs that they have not seen.
 const FULL_SCAN_POLLS: u32 = 20;
 
 /// The limits that build steps reached, and the limits that could not be set.
@@ -52,7 +52,7 @@ struct Limiter {
     /// The running steps, keyed by their IDs in BuildKit.
     steps: BTreeMap<String, Step>,
     seen_pids: BTreeSet<i32>,
-    /// Bytes that all steps together may use.
+    /// Memory that all steps together may use, in bytes.
     budget: u64,
     /// The machine's total number of OOM kills, as read by the previous poll.
     oom_kills: u64,
@@ -60,7 +60,8 @@ struct Limiter {
 }
 
 /// Limits the build steps of the engine whose data is in `engine_dir`. Stops when stdin receives a byte or is
-/// closed. Prints one line when it is ready, and a line with its report at the end.
+/// closed. Prints `READY_LINE` at the start. Before it exits, prints a line of JSON that lists the limits
+/// that were reached or could not be set.
 #[must_use]
 pub fn run(engine_dir: &Path) -> ExitCode {
     let (stop_sender, stop) = mpsc::channel();

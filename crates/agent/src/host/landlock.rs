@@ -1,4 +1,5 @@
-//! Starts processes under Landlock. Applications and git each have their own rules.
+//! Starts processes in a Landlock sandbox. The caller provides the rules, which differ for applications and
+//! git.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! Prints a process's limits of open files. The server runs this in a container, to learn the engine's defaults.
+//! Prints this process's limits on open files. The server runs this subcommand in a container, to learn which
+//! limits the engine gives containers by default.
 
 use std::io::{self, Write};
 use std::process::ExitCode;

@@ -1,8 +1,8 @@
 //! Decides which processes the kernel kills first when the machine runs out of memory.
 //!
 //! The kernel kills the process with the highest score: its share of memory in thousandths, plus its OOM
-//! score adjustment. No adjustment here is negative, because that needs a capability that the engine may
-//! lack. The server and the edge get a negative adjustment from their systemd unit.
+//! score adjustment. This module sets no negative adjustments, because they require a capability that the
+//! engine may lack. The server and the edge get a negative adjustment from their systemd unit.
 
 use temps_core::nodes::assignment::InstanceTask;
 
@@ -13,7 +13,7 @@ pub(crate) enum Priority {
     Build,
     Preview,
     Application,
-    /// Managed databases, and helpers that applications depend on.
+    /// Managed databases, and Temps's own helper processes, such as the supervisor of an instance.
     Essential,
 }
 

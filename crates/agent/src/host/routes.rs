@@ -6,12 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use ipnet::Ipv4Net;
 use rustix::net::sockopt;
 
-/// Addresses for looking up the route to the internet. They are reserved for documentation, so only a default
-/// route matches them.
+/// Stand-ins for an arbitrary internet host, used to look up the route to the internet. These addresses are
+/// reserved for documentation, so only a default route matches them.
 pub(crate) const INTERNET_V4: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));
 pub(crate) const INTERNET_V6: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1));
-/// Routes with a shorter prefix are ignored, because they act as default routes. For example, a VPN may
-/// replace the default route with two /1 routes.
+/// Minimum prefix length of the routes to consider. Shorter prefixes are ignored, because they act as default
+/// routes. For example, a VPN may replace the default route with two /1 routes.
 const MIN_PREFIX_LEN: u8 = 8;
 /// The flag of a route that the kernel has learned from a router advertisement.
 const RTF_ADDRCONF: u32 = 0x4_0000;

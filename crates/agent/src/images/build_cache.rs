@@ -20,15 +20,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// when the free space has dropped by `TRIM_STEP_BYTES`.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 const TRIM_STEP_BYTES: u64 = 64 << 20;
-/// The first pass removes entries that have been unused for this long. Each further pass halves the age.
+/// Minimum idle time of the cache entries that the first pass of a trim removes. Each further pass halves
+/// this time.
 const MAX_AGE_SECONDS: u64 = 32 * RECENT_SECONDS;
-/// Cache entries used within this time count as recent. The disk must be fuller before recent entries are
-/// removed than before older ones are (see `free_target`). A disk that is mostly filled with other data can
-/// therefore still keep a cache.
+/// Cache entries used within this time count as recent. Recent entries are removed only at a lower level of
+/// free space than older entries (see `free_target`). This lets a node keep some cache even if other data
+/// fills most of its disk.
 const RECENT_SECONDS: u64 = 24 * 3_600;
-/// Safety margin to free in addition to the space that deployments need. The free space recorded in the
-/// cluster state can be this much too low, so without the margin the node could still appear too full to
-/// deploy to.
+/// Safety margin to free in addition to the space that deployments need. The cluster state can understate a
+/// node's free space by this much. Without the margin, the node could still appear too full for a deployment.
 const REPORT_TOLERANCE_BYTES: u64 = 320 << 20;
 
 impl ImageManager {
@@ -50,8 +50,8 @@ impl ImageManager {
         }
     }
 
-    /// Trims the cache until the free space meets both `free_target` and `min_free`. Call this only after
-    /// `repair`.
+    /// Trims the build cache until the free disk space is at least `free_target`, and at least `min_free`
+    /// bytes. Call this only after `repair`.
     pub(crate) async fn trim_build_cache(&self, min_free: u64) {
         self.record_cleanup("the trimming of the build cache", self.try_trim_build_cache(min_free).await);
     }
@@ -84,7 +84,7 @@ impl ImageManager {
         Ok(())
     }
 
-    /// Returns the free space that is needed for every permanent environment to be deployable.
+    /// Returns the free space that is needed to redeploy the largest environment, not counting previews.
     pub(crate) fn space_for_deployments(&self) -> u64 {
         self.ledger.as_ref().map_or(0, |ledger| disk::needed_for_any_deployment(&ledger.state()))
     }

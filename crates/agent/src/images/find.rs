@@ -24,8 +24,8 @@ const DANGLING_PREFIX: &str = "moby-dangling@";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundImage {
-    /// The engine's ID for the image. If `named` is `false`, this is the ID stored in the image's release
-    /// instead.
+    /// The engine's ID for the image. For an unnamed image that belongs to a release, this is instead the ID
+    /// that the release has recorded, which can differ from the engine's ID.
     pub id: String,
     /// Whether a registry or an operator has named the image. Only releases can refer to an unnamed image.
     pub named: bool,
@@ -165,8 +165,8 @@ impl ImageManager {
         Ok(found)
     }
 
-    /// Returns the image ID that a release has recorded for this image. It differs from the engine's ID if
-    /// the engine uses the containerd image store.
+    /// Returns the image ID that a release has recorded for this image. With the containerd image store, the
+    /// recorded ID differs from the engine's ID.
     fn id_in_release(&self, image: &ImageInspect) -> Option<String> {
         let state = self.ledger.as_ref()?.state();
         let tags = image.repo_tags.as_ref()?;

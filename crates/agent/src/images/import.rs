@@ -114,8 +114,8 @@ impl ImageManager {
     async fn find_synced(&self, artifact: &Artifact, id: &str) -> Result<Option<String>, StartError> {
         let tag = self.tag_for(&artifact.digest);
         let is_unsynced = || self.unsynced_writes.has_import(&tag);
-        // While a repair is pending, trust only an image with this node's tag, because an image without the
-        // tag may come from an interrupted pull.
+        // While the repair after a power loss is pending, trust only an image that has this node's tag. An
+        // image without the tag may come from an interrupted pull, and may have damaged layers.
         if is_unsynced()
             || self.unsynced_writes.needs_repair()
                 && self.inspect_or_discard(&tag, &tag).await.map_err(start_error)?.is_none()

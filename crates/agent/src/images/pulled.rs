@@ -99,7 +99,8 @@ impl PullRecord {
 }
 
 impl ImageManager {
-    /// Records the result of a periodic cleanup, and returns the value of a successful one.
+    /// Records in the ledger's task status whether the periodic cleanup named `task` succeeded. Returns the
+    /// cleanup's value, or `None` if it failed.
     pub(crate) fn record_cleanup<T>(
         &self,
         task: &str,
@@ -153,9 +154,9 @@ impl ImageManager {
         self.pulled_images.save(&records);
     }
 
-    /// Tags the base images of a finished build in the engine, so that the next build needs no registry.
-    /// BuildKit does not tag what it pulls. `was_refreshed` is set if the build checked the registry for
-    /// newer images.
+    /// Tags the base images of a finished build in the engine, so that the next build needs no registry. This
+    /// is needed because BuildKit does not tag the images that it pulls. `was_refreshed` is set if the build
+    /// checked the registry for newer images.
     pub(crate) async fn keep_base_images(self: Arc<Self>, references: BTreeSet<String>, was_refreshed: bool) {
         for reference in references {
             if let Err(error) = self.keep_base_image(&reference, was_refreshed).await {

@@ -1,9 +1,9 @@
 //! Repairs the engine's images after a power loss. An [interrupted](super::unsynced) operation may have left
-//! layers with empty files, so the repair removes what it wrote. The image is imported, pulled or built again
-//! when it is next needed.
+//! layers with empty files, so the repair removes the layers that the operation wrote. The image is imported,
+//! pulled or built again when it is next needed.
 //!
-//! The repair must run before anything else can use those layers. The engine reuses any layer that it has,
-//! even one that belongs to no image, and deletes a layer only when its last user releases it.
+//! The repair must run before anything else can use those layers, because a layer that is in use cannot be
+//! deleted. The engine reuses any layer that it has, even a damaged layer that belongs to no image.
 
 use std::time::Duration;
 
@@ -15,9 +15,11 @@ use super::unsynced::{Import, Operation, Pull, RecordId};
 use super::{CLUSTER_LABEL, ImageManager, is_unavailable};
 use crate::runtime::docker::EngineError;
 
-/// Maximum number of attempts to finish a pull. After that, the image is presumably gone from the registry.
+/// Maximum number of attempts to finish an interrupted pull. After that the repair gives up, because the
+/// image is presumably gone from the registry.
 const MAX_PULL_ATTEMPTS: u32 = 10;
-/// Maximum time that an operation which needs no registry, such as a rollback, waits for a repair's pull.
+/// Maximum time to wait for a repair to finish an interrupted pull. Applies only to operations that need no
+/// registry themselves, such as a rollback.
 const REGISTRY_PATIENCE: Duration = Duration::from_secs(30);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -30,9 +32,9 @@ pub(crate) enum FailedPulls {
 }
 
 impl ImageManager {
-    /// Waits for the first repair by [`Self::maintain`]. Call this before asking the engine for its disk
-    /// usage. If that request hits a damaged build cache entry, the engine cannot prune the entry or its
-    /// parents until it restarts.
+    /// Waits until [`Self::maintain`] has finished its first repair. Call this before asking the engine for
+    /// its disk usage. If the disk usage request reads a damaged build cache entry, the engine cannot prune
+    /// that entry or its parents until the engine restarts.
     pub async fn wait_until_repaired(&self) {
         // The sender lives as long as `self`.
         let _ = self.is_repaired.subscribe().wait_for(|is_repaired| *is_repaired).await;
@@ -126,7 +128,8 @@ impl ImageManager {
             .map(drop)
     }
 
-    /// Removes each unnamed image that this cluster built, or whose ID is `image_id`.
+    /// Removes the unnamed images that this cluster built. Also removes the image `image_id` if it is
+    /// unnamed.
     async fn remove_unnamed_images(&self, image_id: Option<&str>) -> Result<(), EngineError> {
         for image in self.list([("dangling", vec!["true".to_owned()])]).await? {
             let is_ours =
@@ -170,7 +173,8 @@ impl ImageManager {
                 return Ok((failed_attempts < MAX_PULL_ATTEMPTS).then_some(Pull { failed_attempts, ..pull }));
             }
         } else if pull.failed_attempts > 0 {
-            // Keep the image: an operator has provided it since the last attempt.
+            // Keep the image. The last attempt to pull it failed, so an operator must have provided it since
+            // then.
             return Ok(None);
         }
         if !self.is_unchanged(&pull).await? {
@@ -189,8 +193,8 @@ impl ImageManager {
         }
     }
 
-    /// Removes the name from the pulled image, and gives it back to the previous image, if any. The engine
-    /// deletes the pulled image if it has no other tag.
+    /// Removes the name `pull.reference` from the pulled image, and gives the name back to the image that had
+    /// it before, if any. The engine deletes the pulled image if it has no other tag.
     async fn restore_name(&self, pull: &Pull) -> Result<(), EngineError> {
         if let Some(ImageReference::Tag { repository, tag }) = parse_reference(&pull.reference) {
             self.untag(&pull.reference).await?;

@@ -46,8 +46,8 @@ impl ImageManager {
         }
     }
 
-    /// Inspects an image that has this node's `tag`. If the engine cannot read it, removes the tag and returns `None`, so
-    /// that the image is imported again.
+    /// Inspects the image `name`. If the engine cannot read the image, removes this node's `tag` from it and
+    /// returns `None`, so that the image is imported again.
     pub(super) async fn inspect_or_discard(
         &self,
         name: &str,

@@ -1,5 +1,5 @@
-//! Saves and loads the images of the node's own tools. Uses the engine's archive format, which preserves the
-//! image's name.
+//! Saves and loads the images of tools that Temps itself runs, such as restic. Uses the engine's archive
+//! format, which preserves the image's name.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use super::{FailedPulls, ImageManager, archive, classify_error, long_timeout_cli
 use crate::runtime::docker::EngineError;
 use crate::store::ByteStream;
 
-/// Metadata of a saved tool image. This struct is serialized into backup destinations.
+/// Metadata of a saved tool image. It is stored with backups, so its serialized form must stay compatible.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ToolImage {
     pub reference: String,

@@ -22,7 +22,7 @@ use crate::host::proc;
 /// Maximum wait for a sync, so that a slow disk does not block all deployments.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The operations that have begun, but whose layers are not known to be on the disk.
+/// The imports, pulls and builds that have begun, but whose layers may not have been synced to disk yet.
 #[derive(Debug)]
 pub(super) struct UnsyncedWrites {
     file: PathBuf,
@@ -48,7 +48,7 @@ pub(super) enum Operation {
     Import(Import),
     Pull(Pull),
     Build,
-    /// A build uses the image with this reference, and pulls it if the engine does not have it.
+    /// A build's use of the base image with this reference. The build pulls the image if the engine lacks it.
     BaseImage(String),
 }
 
@@ -143,8 +143,8 @@ impl UnsyncedWrites {
         self.update_or_warn(|records| records.retain(|id, _| !ids.contains(id)));
     }
 
-    /// Updates the records, and logs an error instead of returning it. Use this only where losing the update
-    /// is harmless, apart from causing an unnecessary repair.
+    /// Updates the records, and logs an error instead of returning it. Use this only if the worst result of a
+    /// lost update is an unnecessary repair.
     fn update_or_warn(&self, change: impl FnOnce(&mut BTreeMap<RecordId, Record>)) {
         if let Err(error) = self.update(change) {
             tracing::warn!(%error, "cannot save the list of unsynced images");
@@ -193,8 +193,8 @@ impl ImageManager {
         let ended = self.unsynced_writes.ended();
         let dirs = self.storage_dirs().await;
         let task = tokio::task::spawn_blocking(move || {
-            // Sync all file systems only if the engine's cannot be synced individually, because a global sync
-            // also waits for network shares.
+            // Fall back to syncing all file systems if the engine's file systems cannot be synced
+            // individually. This is a last resort, because a global sync also waits for network shares.
             if dirs.is_empty() || !dirs.iter().all(|dir| sync_file_system(dir).is_some()) {
                 rustix::fs::sync();
             }

@@ -138,7 +138,8 @@ impl RetainedLogs {
         Ok(())
     }
 
-    /// Deletes the logs that exceed a limit, and continues with the others if one cannot be deleted.
+    /// Deletes the logs that exceed the age limit or a size limit. If a log cannot be deleted, continues with
+    /// the others and returns the first error.
     pub(crate) fn evict(&self) -> io::Result<()> {
         let (mut index, mut result) = (self.index.lock(), Ok(()));
         for instance in logs_to_evict(&index, SystemTime::now()) {

@@ -16,8 +16,8 @@ use crate::store::StoreError;
 
 /// How long an unused artifact is retained, because a new deployment may be about to reference it.
 const UNUSED_ARTIFACT_RETENTION: Duration = Duration::from_secs(600);
-/// Extra time to keep a delta base (an old source that new uploads are diffed against) each time it is about
-/// to expire.
+/// How long the deletion of a delta base is postponed each time it is about to expire. A delta base is an old
+/// source archive that new uploads are diffed against.
 const BASE_EXTENSION: Duration = Duration::from_secs(10);
 /// Interval between cleanups, which remove abandoned partial downloads and the data of deleted previews.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,6 +1,8 @@
-//! Chooses which source archives a node keeps after building them. With an old archive as a base, the next
-//! version can be uploaded as a delta. The source of a live release is kept so that the release can be
-//! rebuilt. The artifact of a failed release is kept so that its owner can inspect it.
+//! Chooses which source archives and artifacts a node keeps although no instance uses them.
+//!
+//! An old source archive serves as a delta base: the next version can be uploaded as a diff against it. The
+//! source of a live release is kept so that the release can be rebuilt. The artifact of a failed release is
+//! kept so that its owner can inspect it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +22,8 @@ pub(super) fn live_sources(state: &ClusterState, free_bytes: Option<u64>) -> Vec
         return Vec::new();
     }
     let permanent = state.environments.values().filter(|environment| environment.preview.is_none());
-    // Keep the sources of both releases of a rollout. Either may end up live, and the rollout can outlast the
-    // retention of unused sources.
+    // Keep the sources of both the old and the new release of a running deployment. Either release may end up
+    // live, and the deployment can last longer than unused sources are normally kept.
     let deploying = state.active_deployments().flat_map(|deployment| [deployment.from, Some(deployment.to)]);
     let releases = permanent.map(|environment| environment.current).chain(deploying);
     let digest_of = |id| match &state.release(id)?.source {
@@ -32,8 +34,10 @@ pub(super) fn live_sources(state: &ClusterState, free_bytes: Option<u64>) -> Vec
 }
 
 /// Returns the digests to keep: each project's newest source among `stored_digests`, and the artifact of each
-/// environment's failed deployment. A project keeps one source for its previews and one for its other
-/// environments, because deleting a preview also deletes its releases.
+/// environment's failed deployment. Returns nothing if the disk is low on space.
+///
+/// The newest source is chosen separately for a project's previews and for its other environments. Deleting a
+/// preview deletes its releases, which could otherwise leave the project without a delta base.
 pub(super) fn select<'a>(
     state: &'a ClusterState,
     stored_digests: &BTreeSet<String>,

@@ -1,5 +1,5 @@
-//! Counts the error lines that this node's workers log while their environment is being deployed. The cluster
-//! uses the counts to compare the new release with the old release.
+//! Counts the error lines that this node's worker processes log while their environment is being deployed.
+//! The cluster uses the counts to compare the new release with the old release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -13,7 +13,8 @@ use super::outbox::{Fact, FactKey};
 /// periods reaches this number and has a failure rate above `MIN_RATE`.
 const MIN_FAILURES: u64 = 3;
 const MIN_RATE: u64 = MILLION / 10;
-/// The period lengths to try, in samples. The longer one is for applications with few requests.
+/// The lengths of a period, as a number of samples of the edge's counters. The shorter period is tried first.
+/// The longer period detects failures in applications that get few requests.
 const PERIODS: [usize; 2] = [2, 8];
 const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -21,8 +22,8 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(60);
 /// lasted for `MIN_STREAK_TIME`.
 const MIN_STREAK: u64 = 5;
 const MIN_STREAK_TIME: Duration = Duration::from_secs(60);
-/// How long a streak is still reported after its last failure. The report must expire, because the
-/// environment may recover without this edge ever seeing a successful request.
+/// How long a streak is still reported after its last failure. A time limit is needed because the environment
+/// may recover without this node's edge ever seeing the successful request that would end the streak.
 const STREAK_REPORT_TIME: Duration = Duration::from_secs(60 * 60);
 const STREAK_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -96,15 +97,16 @@ fn lasting_failures(samples: &[&SharedMap<EnvironmentId, TrafficStats>], id: Env
         let traffic = counters(newer)?.since(counters(older)?);
         Some(Ratio { count: traffic.failed().saturating_add(traffic.app_errors), total: traffic.requests })
     };
-    // Measure the failure rate of the latest few requests, to notice a recovery early. The environment is not
-    // reported if this rate is at most half of `MIN_RATE`.
+    // Measure the failure rate of the latest few requests, to notice a recovery early. The environment counts
+    // as recovered once this rate has dropped to half of `MIN_RATE`.
     let latest = (1..).map_while(|older| between(0, older)).find(|ratio| ratio.total >= 3 * MIN_FAILURES)?;
     let is_bad = |ratio: Ratio| ratio.count >= MIN_FAILURES && ratio.rate() > MIN_RATE;
     let lasts = |period: &usize| (0..3).all(|n| between(n * period, (n + 1) * period).is_some_and(is_bad));
     between(0, 3 * PERIODS.into_iter().find(lasts)?).filter(|_| latest.rate() > MIN_RATE / 2)
 }
 
-/// Returns the reports that update the cluster's `recorded` set of failing environments to match `failures`.
+/// Returns the observations to send, so that the cluster's `recorded` set of failing environments matches
+/// `failures`.
 pub(super) fn facts(failures: &Failures, recorded: &BTreeSet<EnvironmentId>) -> Vec<Fact> {
     let to_fact = |environment: &EnvironmentId| {
         let is_update = failures.contains_key(environment) && recorded.contains(environment);

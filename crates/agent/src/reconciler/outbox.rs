@@ -86,8 +86,8 @@ impl Outbox {
             return None;
         }
         self.retry_at = None;
-        // Send the latest traffic counts along with any fact that may end a deployment, so that the
-        // deployment's final request counts are up to date.
+        // Send the latest traffic counts early if another observation in this batch may end a deployment, so
+        // that the deployment's final request counts are up to date.
         let may_end_deployment = facts.iter().any(|fact| {
             matches!(fact.key, FactKey::Applied | FactKey::Instance(_)) && self.is_due(fact, now)
         });

@@ -135,8 +135,9 @@ impl Reconciler {
     }
 }
 
-/// Returns the task name under which errors from stopping or removing an instance are recorded. Both use the
-/// same name, so that a successful removal also clears the error of a failed stop.
+/// Returns the name of the background task under which errors from stopping or removing an instance are
+/// recorded. Stopping and removing share one name, so that a successful removal also clears the error of a
+/// failed stop.
 fn removal_task(id: InstanceId) -> String {
     format!("the removal of instance {id}")
 }

@@ -126,7 +126,7 @@ pub struct DockerRuntime {
     ipv6_refusal: parking_lot::Mutex<Option<String>>,
     ledger: Option<Arc<dyn Ledger>>,
     file_limits: file_limits::DefaultFileLimits,
-    /// Has the server's socket for the containers of managed databases.
+    /// Directory that contains the server's socket. It is mounted into the containers of managed databases.
     database_socket_dir: PathBuf,
     watch: EventWatcher,
     liveness: LivenessTracker,

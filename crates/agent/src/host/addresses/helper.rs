@@ -137,9 +137,10 @@ struct HeldAddress {
 }
 
 impl AddressHelper {
-    /// Takes over the addresses that the previous helper process left on the interfaces. Uses the saved
-    /// configuration instead of waiting for the server, which may be restarting too. This is safe because
-    /// addresses expire within seconds, so the configuration of a remaining address must be recent.
+    /// Takes over the IP addresses that the previous helper process left on the interfaces. Uses the saved
+    /// configuration instead of waiting for the server, which may be restarting too. The saved configuration
+    /// cannot be stale: an address expires within seconds unless it is renewed, so the previous helper was
+    /// running recently if the address is still there.
     fn adopt(config_file: &Path, now: Instant) -> Self {
         let saved = files::read_json(config_file).ok().and_then(|file| file.value());
         let mut helper = Self { desired_addresses: saved.unwrap_or_default(), ..Self::default() };

@@ -7,7 +7,8 @@ use super::write_setting;
 use crate::host::usage::{parse_named_value, total_and_available_memory};
 
 const MIB: u64 = 1 << 20;
-/// The lowest limit that a step gets, so that a small step can run even on a full machine.
+/// The lowest memory limit that a step gets, so that a small step can run even if the machine has no free
+/// memory.
 const MIN_LIMIT: u64 = 32 * MIB;
 
 /// A step's memory cgroup. The file names differ between cgroup v1 and v2.
@@ -52,7 +53,8 @@ impl MemoryCgroup {
             .unwrap_or(u64::MAX)
     }
 
-    /// Sets the step's memory limit. Swap stays unlimited, so that the build swaps rather than production.
+    /// Sets the step's memory limit. Swap stays unlimited, so that the kernel swaps out the build's memory
+    /// rather than the memory of production applications.
     pub(super) fn set_limit(&self, bytes: u64) -> io::Result<()> {
         // Make the OOM killer kill all of the step's processes together. Ignore errors, because cgroup v1
         // lacks this setting.
@@ -80,8 +82,8 @@ pub(super) fn step_limit(budget: u64, usage: u64, usages: &[u64]) -> Option<u64>
         .then(|| budget.saturating_sub(total - usage).max(MIN_LIMIT))
 }
 
-/// Subtracts a reserve from the free memory. The reserve lets running applications grow between two polls,
-/// and keeps their executables in the page cache.
+/// Returns the free memory minus a reserve. The reserve lets running applications grow between two polls of
+/// the limiter, and leaves room for their executables in the page cache.
 fn without_reserve(total: u64, free: u64) -> u64 {
     free - (total / 10).clamp(64 * MIB, 512 * MIB).min(free / 2)
 }

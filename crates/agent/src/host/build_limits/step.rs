@@ -11,9 +11,10 @@ use super::{CGROUP_MOUNT, write_setting};
 use crate::host::proc;
 use crate::host::usage::parse_named_value;
 
-/// With the `cgroupfs` driver, the parent of all steps' cgroups.
+/// Name of the cgroup that is the parent of all steps' cgroups when the engine uses the `cgroupfs` driver.
 const PARENT_NAME: &str = "buildkit";
-/// CPU weight of build steps in cgroup v1 and v2: a tenth of a container's default.
+/// CPU weight of build steps, which is a tenth of a container's default. `CPU_SHARES` is the value for cgroup
+/// v1, and `CPU_WEIGHT` is the value for cgroup v2.
 const CPU_SHARES: u32 = 102;
 const CPU_WEIGHT: u32 = 10;
 
@@ -51,8 +52,9 @@ impl Step {
         })
     }
 
-    /// Whether the engine in `engine_dir` started this step, judging by the `runc` process that is the parent
-    /// of `pid`. A machine can have several engines.
+    /// Whether the engine whose data is in `engine_dir` started this step. The check is needed because a
+    /// machine can run several engines. It looks for `engine_dir` in the command line of the parent of `pid`,
+    /// which is `runc`.
     pub(super) fn is_started_by(&self, engine_dir: &Path, pid: i32) -> bool {
         let bundle = engine_dir.join("buildkit/executor").join(&self.id);
         proc::read_stat(pid)

@@ -117,9 +117,10 @@ pub(super) struct Container {
     pub(super) exit_code: Option<i32>,
     pub(super) oom_killed: bool,
     pub(super) stop_signal: String,
-    /// Whether the stop signal must bypass the container's init process. Init forwards the signal to the
-    /// whole process group, including child processes that should not get it. This is `false` for a command
-    /// with a background job, such as `a & exec b`, because `a` does need the signal.
+    /// Whether the stop signal must be sent directly to the application instead of to the init process. Init
+    /// would forward the signal to the whole process group, including subprocesses that should not get it.
+    /// This is `false` for a command with a background job, such as `a & exec b`, because `a` does need the
+    /// signal.
     pub(super) signals_children: bool,
     address: Option<String>,
     /// PID of the container's init process, while it runs.

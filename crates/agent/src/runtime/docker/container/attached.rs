@@ -1,4 +1,4 @@
-//! A short-lived container that uses the empty image, with its standard streams attached to the server.
+//! A short-lived container whose standard streams are attached to the server. Its image has no files.
 
 use std::io;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ pub(in crate::runtime::docker) struct AttachedContainer {
 }
 
 impl AttachedContainer {
-    /// Starts a container without a network, which the engine removes when it exits.
+    /// Starts a container that has no network. The engine removes the container when it exits.
     pub(in crate::runtime::docker) async fn start(
         runtime: &DockerRuntime,
         mut body: ContainerCreateBody,

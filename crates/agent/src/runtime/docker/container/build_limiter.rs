@@ -47,7 +47,7 @@ async fn container_request(runtime: &DockerRuntime) -> io::Result<ContainerCreat
             userns_mode: Some("host".to_owned()),
             cgroupns_mode: Some(HostConfigCgroupnsModeEnum::HOST),
             mounts: Some(helpers.program.mounts(Some(cgroups))),
-            // These are needed to adjust and kill steps, which can run as any user.
+            // The limiter needs these capabilities to adjust and kill build steps, which can run as any user.
             cap_add: Some(["DAC_OVERRIDE", "KILL"].map(str::to_owned).into()),
             // Disable AppArmor and SELinux, whose default profiles forbid access to other containers'
             // processes.

@@ -1,8 +1,9 @@
 //! Raises containers' soft limit on open files, which is 1,024 on current engines.
 //!
-//! A request for a soft limit must also set the hard limit, and that should equal the engine's default. A
-//! lower value would restrict programs that raise their own limit, and a higher one may keep the container
-//! from starting. The API does not report the defaults, so a short-lived container measures them.
+//! The engine's API cannot set the soft limit without the hard limit, so Temps requests the engine's default
+//! hard limit. A lower hard limit would restrict programs that raise their own soft limit, and a higher one
+//! may keep the container from starting. The API does not report the default limits, so a short-lived
+//! container measures them.
 
 use std::io;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ struct Measurement {
 }
 
 impl DefaultFileLimits {
-    /// Returns the limits to request, or `None` if the defaults are unknown or cannot be improved.
+    /// Returns the open file limits to request for a container: a raised soft limit and the default hard
+    /// limit. Returns `None` if the engine's defaults are unknown, or if the soft limit would not increase.
     pub(in crate::runtime::docker) async fn raised(&self, runtime: &DockerRuntime) -> Option<FileLimits> {
         let engine_info = runtime.engine.info().await.ok()?;
         let mut last = self.0.lock().await;

@@ -55,7 +55,7 @@ impl OwnProgram {
         argv
     }
 
-    /// Returns the mounts of the program, followed by `extra_mount`.
+    /// Returns the mounts for the Temps binary and its shared libraries, followed by `extra_mount`.
     pub(in crate::runtime::docker) fn mounts(&self, extra_mount: Option<Mount>) -> Vec<Mount> {
         let libraries = self
             .library_dirs

@@ -50,8 +50,9 @@ impl SecretFiles {
         Ok(Some(read_only_mount(&directory, MOUNT_POINT)))
     }
 
-    /// Recreates the secrets directory, empty, if a reboot has deleted it. The engine can read the files of a
-    /// stopped container only if all of its mount sources exist.
+    /// Recreates a container's secrets directory, empty, if a reboot has deleted it. This lets the engine
+    /// read files from the stopped container, which it can do only if all of the container's mount sources
+    /// exist.
     pub(in crate::runtime::docker) fn restore_mount_source(
         &self,
         name: &str,

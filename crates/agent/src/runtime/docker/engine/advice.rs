@@ -99,8 +99,8 @@ impl DockerRuntime {
         Some(Advice::new(text, format!("raise `nofile` under `default-ulimits` {IN_DAEMON_FILE}")))
     }
 
-    /// Returns advice if an environment's network has outdated settings. Temps cannot fix those itself: the
-    /// engine cannot modify a network, and replacing it would stop the application.
+    /// Returns a warning if an environment's network has outdated settings. Temps cannot fix the settings
+    /// itself: the engine cannot modify a network, and replacing the network would stop the application.
     fn check_network(&self, network: &Network, path_mtu: u32) -> Option<Advice> {
         let (project, environment) =
             network.name.as_ref()?.strip_prefix(&self.owner.network_prefix())?.split_once('.')?;

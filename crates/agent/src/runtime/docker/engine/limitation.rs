@@ -1,5 +1,5 @@
-//! Detects engines that lack something that Temps needs: BuildKit, container addresses that the node can reach,
-//! or mounts of the node's files.
+//! Detects engines that lack a feature that Temps needs. The engine must have BuildKit, give containers IP
+//! addresses that the node can reach, and let containers use files that are mounted from the node.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
@@ -50,8 +50,9 @@ impl Limitation {
         Ok(is_foreign.then_some(Self::OtherNetwork).or(has_option("name=selinux").then_some(Self::Selinux)))
     }
 
-    /// Whether a node that does not use Docker yet must refuse this engine. The other limitations only cause
-    /// a warning, because an operator can work around them with routes or SELinux rules.
+    /// Whether this limitation keeps a node from adopting the engine as its runtime. A node that already uses
+    /// Docker is not affected. Limitations for which this is `false` only cause a warning, because an
+    /// operator can work around them with routes or SELinux rules.
     #[must_use]
     pub fn is_unsupported(self) -> bool {
         match self {

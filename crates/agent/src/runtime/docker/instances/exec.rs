@@ -138,8 +138,9 @@ async fn run_and_remove(
         true => Some(runtime.volumes.pauses.borrow(job.task.instance.environment).await),
         false => None,
     };
-    // Do not start a command that was cancelled while its image was loading. An instance may have started
-    // since the cancellation, and the command must not use the volumes at the same time.
+    // Do not start the user's command if it was cancelled while its image was loading. An instance may have
+    // started since the cancellation, and the command must not use the volumes at the same time as that
+    // instance.
     let result = match output.is_closed() {
         true => Ok(false),
         false => attach_and_run(engine, id, (size, input), output).await,

@@ -27,7 +27,8 @@ impl DockerRuntime {
         instances.extend(self.list_containers().await?);
         instances.sort_unstable();
         instances.dedup();
-        // Skip containers whose data is being copied, because inspecting one blocks until the copy ends.
+        // Skip instances whose data is being copied out of their container, because inspecting such a
+        // container blocks until the copy ends.
         instances.retain(|instance| !self.unsaved.is_being_kept(*instance));
         let lookups = futures_util::stream::iter(instances).map(|instance| self.find_instance(instance));
         let results: Vec<io::Result<Option<ListedInstance>>> =
@@ -85,8 +86,9 @@ impl DockerRuntime {
                 .flatten()
                 .find_map(|name| self.owner.owned_instance(name, container.labels.as_ref()?))
         };
-        // Exclude instance containers when removing stale command containers, because an instance can inherit
-        // the command label from its image.
+        // Leave out the containers of instances when removing the stale containers of one-off commands. An
+        // instance's container can inherit the command label from its image, and would then be removed by
+        // mistake.
         let (owned, others): (Vec<_>, Vec<_>) = summaries.into_iter().partition(|c| instance_of(c).is_some());
         exec::remove_stale_containers(self, &others).await;
         Ok(owned.iter().filter_map(instance_of).collect())
