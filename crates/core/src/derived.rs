@@ -1,7 +1,8 @@
-//! Derived variables: `[derived_env]` of `temps.toml`.
+//! Derived variables, which `[derived_env]` in `temps.toml` defines with templates.
 //!
-//! The state has only their templates. The values are computed for each task from the variables that the task gets, so
-//! they follow a rotated password and the login of a release command.
+//! The cluster state stores only the templates. The values are computed separately for each instance, from
+//! that instance's other variables. A derived value therefore picks up a rotated password, or the separate
+//! database login of a release command.
 
 mod addresses;
 mod template;
@@ -18,14 +19,15 @@ use crate::names::is_variable_name;
 pub(crate) const MAX_COUNT: usize = 200;
 /// Maximum total size of a release's derived variable names and templates.
 const MAX_TEMPLATE_BYTES: usize = 16_000;
-/// Maximum total size of the computed values when a release is created. Later they may grow to twice this
-/// size, because added domains make them longer.
+/// Maximum total size of the computed values when a release is created. An existing release may reach twice
+/// this size, because adding a domain makes the values that list host names longer.
 const MAX_VALUE_BYTES: usize = 32_000;
 
 /// A release's variables and its secret files.
 pub(crate) type Inputs<'a> = [&'a Variables; 2];
 
-/// Checks one template. `all` has every derived variable of the release.
+/// Checks the name and the template of one derived variable. `all` maps the name of each derived variable of
+/// the release to its template.
 ///
 /// # Errors
 /// Returns a message that says how to correct the template.

@@ -1,7 +1,9 @@
-//! The limits on the lists of a request, and on the instances of an environment. `docs/reference/limits.md` states them.
+//! Limits on the length of each list in a request, and on the number of instances in an environment. They are
+//! documented in `docs/reference/limits.md`.
 //!
-//! They are checked before a request enters the log, because every node applies an entry even to reject it. `apply` does
-//! not repeat the check, so larger entries of earlier versions replay as before. It has limits of its own for some lists.
+//! A request is checked before it enters the log, because every node must process a log entry, even one that
+//! it then rejects. `apply` does not repeat these checks, so that larger entries from earlier versions still
+//! replay. `apply` has separate limits for some lists.
 
 mod instances;
 
@@ -20,13 +22,14 @@ pub const MAX_NAMES: usize = 2_000;
 pub const MAX_NETWORKS: usize = 10_000;
 /// Maximum total number of hosts under `[routes]`, across all environments of a project.
 const MAX_PROJECT_HOSTS: usize = 10_000;
-/// Maximum number of former domains. Each can add a host name and a certificate to every environment.
+/// Maximum number of earlier cluster domains that are still served. Each can add a host name and a
+/// certificate to every environment.
 pub(crate) const MAX_FORMER_DOMAINS: usize = 10;
 /// Minimum bundle size for incremental uploads. A smaller bundle is faster to send whole, and is never used
 /// as the base of an incremental upload.
 pub const MIN_BUNDLE_BYTES: u64 = 1 << 20;
 
-/// Checks the lists of a user's request.
+/// Checks that no list in a user's request exceeds its limit.
 ///
 /// # Errors
 /// A message that names the list and its limit.
@@ -50,7 +53,7 @@ pub fn check(state: &ClusterState, command: &Command) -> Result<(), String> {
     check_growth(state, command)
 }
 
-/// Checks the lists and the instances of a release.
+/// Checks the length of each list in a release's spec, and the release's total number of instances.
 ///
 /// # Errors
 /// A message that names the list and its limit.

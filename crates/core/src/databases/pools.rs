@@ -1,7 +1,8 @@
-//! The pools of a database, and their clients.
+//! The connection pools of a database, and their clients.
 //!
-//! Closing a client's connection may fail a request, so a pool is never restarted. Its successor starts beside it and
-//! gets the new connections. The retired pool stays until the instances that may be connected to it have exited.
+//! A pool is never restarted, because closing a client's connection may fail a request. Instead, a second
+//! pool starts beside the old one and gets all new connections. The old pool is then called retired. It keeps
+//! running until every instance that may be connected to it has exited.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,9 @@ impl<'a> DatabaseView<'a> {
         self.parts().filter(|part| part.pool_node().is_some())
     }
 
-    /// Returns how many server connections each pool may open. Of `max_connections`, 15 are reserved, and the
-    /// pools share three quarters of the rest.
+    /// Returns how many connections each pool may open to PostgreSQL. Temps reserves 15 of `max_connections`,
+    /// and divides three quarters of the rest among the nodes that have a pool. The result is between 2 and
+    /// 50.
     #[must_use]
     pub fn pool_connections(self) -> u64 {
         let nodes: BTreeSet<_> = self.parts().filter_map(DatabasePart::pool_node).collect();
@@ -62,7 +64,8 @@ impl<'a> DatabaseView<'a> {
         let state = self.state;
         let database = self.database;
         let mut clients = Vec::new();
-        // Running instances and rollbacks keep the URL of an earlier link.
+        // Check the variables too. A running instance, or a release restored by a rollback, may still have a
+        // pooled URL from a link that has since changed.
         let has_url = |i: &Instance| {
             let mut values = state.releases.get(&i.release).into_iter().flat_map(|r| r.variables.values());
             values.any(|value| database.parse_url(&value.0).is_some_and(|url| url.is_pooled))

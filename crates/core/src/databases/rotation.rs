@@ -1,4 +1,5 @@
-//! Decides when a rotation of a database's passwords can advance, and finds the users of the old passwords.
+//! Decides when a rotation of a database's passwords can advance, and finds the environments that still use
+//! the old passwords.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +17,9 @@ impl DatabaseView<'_> {
         })
     }
 
-    /// Returns an environment that still uses the previous passwords, and the variable that a user must
-    /// update there. The variable is `None` if the environment only needs its instances to be replaced.
+    /// Returns an environment that still uses the previous passwords, and the name of the variable that an
+    /// operator must update there. The name is `None` if the environment is only waiting for its instances to
+    /// be replaced.
     #[must_use]
     pub fn old_password_user(self) -> Option<(EnvironmentId, Option<String>)> {
         let state = self.state;

@@ -13,14 +13,18 @@ pub const POSTGRES_PORT: u16 = DatabaseEngine::Postgres.port();
 pub const POOL_PORT: u16 = 6432;
 pub(super) const BACKUP_PORT: u16 = 8432;
 const PATRONI_PORT: u16 = 8008;
-/// The port on which the other parts reach Valkey, even while its port for applications is closed.
+/// The port on which the database's own containers reach Valkey. It stays open while the port for
+/// applications is closed.
 const VALKEY_PEER_PORT: u16 = 6380;
 const SENTINEL_PORT: u16 = 26379;
-/// The port of the scratch server, which runs in the primary's container and holds a copy of the schema.
+/// The port of the scratch server, a temporary PostgreSQL server on which release commands are rehearsed. It
+/// runs in the primary's container and holds a copy of the schema.
 const SCRATCH_PORT: u16 = 5433;
 
-/// The host name by which the parts reach each other. Its ports lead to the primary, except for those of each copy and
-/// [`REPOSITORY_PORT`]. A container cannot get further names while it runs, but a name can get further ports.
+/// The host name by which a database's containers reach each other. The port selects the target:
+/// [`copy_ports`] go to one copy, [`REPOSITORY_PORT`] goes to the backup repository, and all other ports go
+/// to the primary. Ports are used instead of separate host names because a running container cannot be given
+/// new host names.
 const PARTS_HOST: &str = "database";
 /// The host name of the repository that a database is restored from.
 const ORIGIN_HOST: &str = "origin";
@@ -61,7 +65,8 @@ pub fn linked<'a>(
     state.databases.values().filter(move |database| id.is_some_and(|id| database.links.contains_key(&id)))
 }
 
-/// Returns the linked databases that have a schema, and so take part in migrations.
+/// Returns the PostgreSQL databases that an environment is linked to. Valkey has no schema, so it takes no
+/// part in migration checks.
 pub(crate) fn linked_postgres<'a>(
     state: &'a ClusterState,
     environment: &Environment,
@@ -157,8 +162,9 @@ pub(crate) fn host_names(state: &ClusterState, environment: &Environment) -> Vec
         .collect()
 }
 
-/// Returns the name under which the edge routes a rehearsal to a database's scratch server. It is not a valid host
-/// name, so it cannot collide with a link.
+/// Returns the internal host name by which the rehearsal of a release command reaches a database's scratch
+/// server. The `@` makes it invalid as a real host name, so it cannot collide with the name of a linked
+/// database.
 #[must_use]
 pub fn scratch_name(database: &str, rehearsal: InstanceId) -> String {
     format!("{database}@{rehearsal}")

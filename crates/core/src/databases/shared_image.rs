@@ -1,7 +1,7 @@
 //! Finds an image that a new database can use instead of building its own.
 //!
-//! Sharing between projects is safe because users choose nothing in a build but its engine and extensions: the node
-//! supplies the context, and the image has no data or keys.
+//! Projects can safely share an image. Users choose only the engine and the extensions, Temps supplies the
+//! build context, and the image contains no data or keys.
 
 use super::copies::available_nodes;
 use super::spec;
@@ -32,8 +32,9 @@ pub(crate) fn find<'a>(
         .map(|(_, artifact)| artifact)
 }
 
-/// Whether an image matches every node's architecture, and is stored on at least two nodes (one in a
-/// single-node cluster). A build guarantees both, but a shared image skips the build.
+/// Whether an image can be shared: it must match every available node's architecture, and be stored on at
+/// least two nodes (one if only one is available). A build would guarantee both, but a database that shares
+/// an image runs no build.
 fn is_usable(state: &ClusterState, artifact: &Artifact) -> bool {
     let holders = available_nodes(state).filter(|node| node.artifacts.contains(&artifact.digest));
     holders.count() >= available_nodes(state).count().clamp(1, 2)
@@ -41,7 +42,8 @@ fn is_usable(state: &ClusterState, artifact: &Artifact) -> bool {
 }
 
 /// Returns the build inputs to compare: the source without the `BUILD` argument, which is unique to each
-/// build. The context's digest covers the Dockerfile, the name of its base image, and the program.
+/// build. The source includes the digest of the build context, which covers the Dockerfile, the name of the
+/// base image, and the `temps-database` program.
 fn inputs(source: &Source) -> Source {
     let mut source = source.clone();
     if let Source::Build { options, .. } = &mut source {
@@ -50,9 +52,9 @@ fn inputs(source: &Source) -> Source {
     source
 }
 
-/// Returns when the image was built. Returns `None` if the release reused another database's image, so that
-/// the image is not shared again: it is older than the release, and after a restore it may come from a
-/// different build context.
+/// Returns when this release built its image. Returns `None` if the release reused another database's image,
+/// so that such a release is never chosen for sharing. Its image is older than the release itself, and after
+/// a restore it may come from a different build context.
 fn built_at(state: &ClusterState, image: &Release) -> Option<Millis> {
     let deployment = state.deployments_of(image.environment).find(|d| d.to == image.id)?;
     let mut events = state.events.in_group(EventGroup::ByDeployment(deployment.id));

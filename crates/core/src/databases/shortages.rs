@@ -1,13 +1,16 @@
-//! Problems of a database that lacks memory or connections, or archives too slowly.
+//! Finds the problems of a database that is short of memory or connections, archives its WAL too slowly, or
+//! has a stalled import.
 
 use super::DatabaseView;
 use crate::model::{CopyId, DAY, DatabasePart, DatabaseProblem, Millis};
 use crate::text;
 
-/// How long an OOM kill counts as a problem. After that, it is a warning.
+/// How long after an OOM kill the database is reported as having a problem. After that, the kill only causes
+/// a warning.
 const KILL_PROBLEM_TIME: Millis = 10 * 60_000;
 const KILL_WARNING_TIME: Millis = 7 * DAY;
-/// A failover this soon after an OOM kill on the primary is attributed to it.
+/// If a failover happens within this time after an OOM kill on the primary, the kill is reported as its
+/// cause.
 const KILL_FAILOVER_TIME: Millis = 60_000;
 
 impl DatabaseView<'_> {

@@ -9,8 +9,9 @@ use crate::model::{
     ProcessSpec, Redacted, Release, Source, Spec,
 };
 
-/// The extensions that only a superuser can create. Each has the suffix of its Debian package, or `None` if
-/// it ships with PostgreSQL. No listed extension gives access to the container's files or network.
+/// The supported PostgreSQL extensions that only a superuser can create. Each is paired with the suffix of
+/// its Debian package name, or with `None` if it ships with PostgreSQL. None of them gives access to the
+/// container's files or network.
 pub const EXTENSIONS: [(&str, Option<&str>); 8] = [
     ("bloom", None),
     ("earthdistance", None),
@@ -43,7 +44,8 @@ pub fn is_tunable(release: &Release) -> bool {
     matches!(&release.source, Source::Build { options, .. } if options.args.contains_key(TUNABLE))
 }
 
-/// Returns the source of the image. `index` is a build argument, so that Docker does not reuse cached packages.
+/// Returns the build source of a database's image. `index` becomes the `BUILD` argument, so that Docker does
+/// not reuse cached packages.
 pub(crate) fn image_source(settings: &DatabaseSettings, context: &Artifact, index: Index) -> Source {
     let extensions = EXTENSIONS.iter().filter(|(name, _)| settings.extensions.contains(*name));
     let major = settings.platform().major;
@@ -101,8 +103,8 @@ pub(crate) fn part_spec(settings: &DatabaseSettings, part: DatabasePart, image: 
         exclusive: part.pool_node().is_none(),
         ..ProcessSpec::default()
     };
-    // Give parallel queries their shared memory. A query that needs more fails, instead of exceeding the container's
-    // memory limit.
+    // Size `/dev/shm` for PostgreSQL's parallel queries, at 3/8 of the memory limit. A query that needs more
+    // shared memory fails, instead of making the container exceed its memory limit.
     process.container.shm = is_tuned.then_some(settings.memory / 8 * 3);
     let mut spec = Spec {
         processes: [(name.to_owned(), process)].into(),
@@ -116,8 +118,8 @@ pub(crate) fn part_spec(settings: &DatabaseSettings, part: DatabasePart, image: 
         spec.deploy.stop_grace = 30_000;
     }
     if is_tuned {
-        // Store the parameters that need a restart as variables, so that changing one makes the copy outdated.
-        // Nothing reads the variables.
+        // Store the PostgreSQL parameters that need a restart as variables, although nothing reads them.
+        // Changing such a parameter then changes the spec, which makes the copy outdated and restarts it.
         let fixed =
             settings.parameters.iter().filter(|(name, _)| parameters::NEED_RESTART.contains(&name.as_str()));
         spec.variables = fixed.map(|(name, value)| (name.clone(), Redacted(value.clone()))).collect();
@@ -139,8 +141,9 @@ impl<'a> DatabaseView<'a> {
         self.state.release(current).is_some_and(|image| !is_tunable(image))
     }
 
-    /// Describes why the database's program is outdated, if `temps databases update` would replace it. The text
-    /// follows "the database NAME".
+    /// Describes why the `temps-database` program in the image is outdated, or returns `None` if it is not.
+    /// `temps databases update` replaces the program. The text continues a sentence that begins with "the
+    /// database NAME".
     #[must_use]
     pub fn outdated_program(self) -> Option<String> {
         if self.has_old_image() {
@@ -150,7 +153,8 @@ impl<'a> DatabaseView<'a> {
         }
         let newest = self.database.settings.engine.program_revision();
         let oldest = self.oldest_revision()?;
-        // Compare revisions only if the log format lets programs report them.
+        // Compare revisions only if the log format can record them. Older formats show every copy at revision
+        // 0.
         (oldest < newest && self.state.format().records_database_versions()).then(|| {
             let lack = if oldest == 0 && self.database.is_strict {
                 "so it stops accepting writes or fails over when a server of Temps hangs"
@@ -161,8 +165,8 @@ impl<'a> DatabaseView<'a> {
         })
     }
 
-    /// Returns the oldest program revision among the healthy copies. Unhealthy copies are ignored, because
-    /// their reports may predate the last update.
+    /// Returns the oldest revision of the `temps-database` program among the healthy copies. Unhealthy copies
+    /// are ignored, because their reports may predate the last update.
     pub(super) fn oldest_revision(self) -> Option<u32> {
         let healthy = self.copy_ids().filter(|id| self.database.is_healthy(*id));
         healthy.filter_map(|id| Some(self.report(DatabasePart::Copy(id))?.revision)).min()

@@ -6,8 +6,8 @@ use crate::model::{CopyId, CopyStatus, DatabasePart, DesiredState, Instance, Nod
 use crate::nodes::reach;
 
 impl<'a> DatabaseView<'a> {
-    /// Whether all healthy copies run a program that lets the primary keep working while the Temps servers do not
-    /// respond.
+    /// Whether the primary can keep working while the Temps servers do not respond. This requires revision 1
+    /// or later of the `temps-database` program on every healthy copy.
     #[must_use]
     pub fn outlasts_servers(self) -> bool {
         self.oldest_revision().is_some_and(|revision| revision > 0)
@@ -28,8 +28,10 @@ impl<'a> DatabaseView<'a> {
             .then_some(instance)
     }
 
-    /// Whether an unattended primary still works: its edge responds, and a standby streams from it. A single copy
-    /// needs no such standby, because nothing could replace it.
+    /// Whether an unattended primary still works. The edge on its node must respond, and a standby must
+    /// confirm this by streaming from the primary. The second condition also requires
+    /// [`Self::outlasts_servers`]. It is skipped for a database with one copy, because no other copy could
+    /// take over.
     pub(crate) fn works_unattended(self) -> bool {
         let Some(primary) = self.unattended_primary() else { return false };
         let is_witness = |id: CopyId| {

@@ -1,4 +1,4 @@
-//! The roles and limits of the copies of Valkey. See docs/design/valkey.md.
+//! The replication roles and the limits of a Valkey database's copies. See docs/design/valkey.md.
 
 use super::DatabaseView;
 use crate::model::{CopyId, CopyStatus, Database, Millis};

@@ -25,7 +25,7 @@ pub(crate) struct Site<'a> {
     pub(crate) spec: &'a Spec,
 }
 
-/// The parts of the state that decide the scheme and the port of every address.
+/// The cluster settings and certificates that determine the scheme and the port of every public address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OriginRules {
     orders_certificates: bool,
@@ -68,7 +68,8 @@ impl OriginRules {
         Self {
             orders_certificates: state.tls.acme.is_some(),
             certificates: Arc::clone(&state.tls.certificates),
-            // Include lost nodes, so that a node failure does not change any address.
+            // Take the port from any node, even a lost one, so that a node failure does not change a public
+            // address.
             http_port: state.nodes.values().find_map(|node| split_port(&node.edge_http).1.parse().ok()),
         }
     }

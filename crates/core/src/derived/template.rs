@@ -76,8 +76,8 @@ fn parse_reference(reference: &str) -> Result<Piece<'_>, String> {
 impl UrlPart {
     /// Returns this part of `url`, or `None` if `url` is not a valid URL. A missing part is empty.
     ///
-    /// The parsing is done by hand because it decides whether a log entry is accepted, which must not change with the
-    /// version of a URL library.
+    /// This uses no URL library, because the result decides whether a log entry is accepted. That decision
+    /// must not change when a library is updated.
     pub(super) fn of(self, url: &str) -> Option<String> {
         if url.is_empty() {
             return Some(String::new());

@@ -1,4 +1,5 @@
-//! The restart backoff before log format 21, which all processes of an environment share.
+//! The restart backoff that was used before log format 21. All processes of an environment shared a single
+//! delay.
 
 use crate::apply::{MAX_BACKOFF, delay_after};
 use crate::model::{Environment, Millis};

@@ -1,9 +1,9 @@
 //! Lets existing environments keep the defaults that later versions have changed.
 //!
-//! Version 0.15 changed five defaults of version 0.7. Those of `pass_authorization` and `rewrite_redirects`
-//! changed once the cluster reached log format 16. Those for empty secrets, development servers, and
-//! submodules that cannot be fetched changed in every log format. An environment that got a new default from
-//! 0.15 keeps that default.
+//! Version 0.15 changed five defaults of version 0.7. Two of them, `pass_authorization` and
+//! `rewrite_redirects`, changed only when the cluster reached log format 16. The other three changed
+//! regardless of the log format: the handling of empty secrets, of development servers, and of submodules
+//! that cannot be fetched. An environment that already got a new default under 0.15 keeps it.
 
 use crate::model::{ClusterState, Environment, LegacyDefaults, PREVIEW_ENVIRONMENT, Spec};
 use crate::version::LogFormat;
@@ -24,8 +24,8 @@ pub fn apply_to(state: &ClusterState, target: Target<'_>) -> bool {
     !state.format().is_newer_than_0_7() || mark_of(state, target) == Some(LegacyDefaults::All)
 }
 
-/// Returns whether the environment has the defaults that version 0.16 introduced: buffered uploads, overlapping drains,
-/// and threads with a concurrency limit for generated commands.
+/// Returns whether the environment has the defaults that version 0.16 introduced: uploads are buffered,
+/// drains overlap, and generated start commands use threads and have a concurrency limit.
 #[must_use]
 pub fn has_overload_defaults(state: &ClusterState, target: Target<'_>) -> bool {
     creation_format(state, target).is_some_and(LogFormat::has_overload_defaults)
@@ -50,7 +50,7 @@ fn creation_format(state: &ClusterState, target: Target<'_>) -> Option<LogFormat
 #[must_use]
 pub fn route_warnings(spec: &Spec) -> Vec<String> {
     let options = &spec.routes.options;
-    // Previews need no warning, because no version passes their password to the application.
+    // Previews need no warning, because no version of Temps passes a preview's password to the application.
     let passes_password =
         options.basic_auth.is_some() && options.pass_authorization.is_none() && spec.preview.is_none();
     let password = passes_password.then_some(
@@ -64,15 +64,16 @@ pub fn route_warnings(spec: &Spec) -> Vec<String> {
     password.into_iter().chain(redirects).map(str::to_owned).collect()
 }
 
-/// Returns the [`route_warnings`] of the release that an environment runs or is about to run. A warning also
-/// says if setting the key would switch the log format, or if leaving it unset would change the behavior at
-/// the next deployment.
+/// Returns the [`route_warnings`] of the release that an environment runs or is about to run. Each warning
+/// gets an extra sentence in two cases: setting the key would switch the cluster's log format, or the next
+/// deployment would apply the new default.
 #[must_use]
 pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let id = environment.id;
     let deployment = state.queued_deployment(id).or_else(|| state.active_deployment(id));
     let release = state.release(deployment.map(|deployment| deployment.to).or(environment.current));
-    // Releases with the new defaults get no warnings, because their keys are always set.
+    // A release with the new defaults gets no warnings, because its spec always has explicit values for both
+    // route settings.
     let warnings = release.map(|release| route_warnings(&release.spec)).unwrap_or_default();
     let mark = state.projects.get(&environment.project).and_then(|project| {
         mark_of(state, Target { project: &project.name, environment: &environment.name, is_preview: false })

@@ -9,8 +9,8 @@ use crate::routing::domains::DomainOwners;
 use crate::version::LogFormat;
 
 impl ApplyContext<'_> {
-    /// Runs the state migrations for each feature that was introduced after `previous`, up to the entry's
-    /// format.
+    /// Migrates the state from the log format `previous` to the format of the current log entry. Runs one
+    /// migration for each feature that was introduced in between.
     pub(crate) fn migrate_from(&mut self, previous: LogFormat) {
         let format = self.format;
         let is_new = |question: fn(LogFormat) -> bool| question(format) && !question(previous);
@@ -35,8 +35,9 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Derives verdicts for a state from before log format 21. Releases that went live are marked as good.
-    /// Rollbacks in progress get the verdicts and targets that the new format would have recorded.
+    /// Gives the releases in a state from before log format 21 a [`ReleaseVerdict`]. Releases that went live
+    /// are marked as good. For a rollback in progress, records the verdict and the rollback target that
+    /// format 21 would have recorded.
     fn adopt_verdicts(&mut self) {
         let ids: BTreeSet<_> =
             self.state.deployments.values().filter(|d| d.took_effect()).map(|d| d.to).collect();
@@ -57,8 +58,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Removes the certificates of the public names that databases had before log format 21. They would expire, and
-    /// so trigger alerts.
+    /// Removes the certificates for the public host names that databases had before log format 21. These
+    /// certificates are no longer renewed, so they would expire and trigger alerts.
     fn release_database_certificates(&mut self) {
         let state = &*self.state;
         let projects = state.databases.keys().filter_map(|id| state.projects.get(id));
@@ -73,10 +74,12 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Gives the credentials of older log formats an expiry time on the wall clock.
+    /// Gives existing tokens, sessions and one-time codes an expiry time on the wall clock. Older log formats
+    /// recorded expiry only on the cluster clock.
     fn adopt_wall_expiry(&mut self) {
-        // Count from the latest wall-clock time on record. If the leader's clock is behind, counting from
-        // that clock would store expiry times in the past, and the credentials would be expired for good.
+        // Take the current time from the newest event if that is later than the leader's clock. A leader
+        // whose clock is behind would store expiry times that are too early, and could permanently expire the
+        // credentials.
         let wall_time =
             self.state.events.values().map(|event| event.wall_time).fold(self.wall_time, Millis::max);
         let clock = self.state.clock;

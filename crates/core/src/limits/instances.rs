@@ -21,7 +21,8 @@ struct Totals {
     settings_bytes: u64,
 }
 
-/// Checks that a request does not raise an environment's totals above their limits. It may always keep or lower them.
+/// Checks that a request does not raise an environment's instance count or total settings size above the
+/// limit. A request that keeps or lowers a total is accepted, even if that total is already above the limit.
 pub(crate) fn check_growth(state: &ClusterState, command: &Command) -> Result<(), String> {
     if let Command::Deploy { project, environment, spec, .. } = command {
         check_release(state, project, state.environment(project, environment), spec)
@@ -54,8 +55,8 @@ fn check_release(
     check_change(&before.unwrap_or_default(), &Totals::new(spec, [&variables, &files], &scale))
 }
 
-/// Checks new instance counts against every retained release. The counts also apply after a rollback, which must
-/// never be refused for its size.
+/// Checks that new instance counts fit the limits with every retained release, not only the live one. The
+/// counts stay in effect after a rollback, and a rollback must never be refused for exceeding a limit.
 fn check_scale(
     state: &ClusterState,
     environment: Option<&Environment>,

@@ -111,8 +111,8 @@ pub struct Environment {
     /// environment names is invalid or taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// The environment's default host names under former domains of the cluster, oldest first. They include the
-    /// current name if the cluster has returned to a former domain.
+    /// The environment's default host names under former domains of the cluster, oldest first. If the cluster
+    /// has returned to a former domain, the list also contains the current host name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_hosts: Vec<String>,
     #[serde(rename = "standing", default, skip_serializing_if = "EnvironmentStatus::is_active")]
@@ -141,8 +141,8 @@ pub struct Environment {
     /// back. `None` if the release is not on probation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probation: Option<Box<Probation>>,
-    /// The nodes whose edges see this environment's requests fail persistently, each with the fraction that
-    /// failed.
+    /// The nodes whose edges report persistent failures of this environment's requests. Each value is the
+    /// fraction of requests that failed on that node.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub failing_edges: super::SmallMap<NodeId, super::Ratio>,
     /// The node that holds the environment's volumes, if it has any. All instances run there.
@@ -203,8 +203,9 @@ pub struct Release {
     /// the old release with the current database URLs and secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<ReleaseId>,
-    /// Digest of the public addresses that the derived variables contained at the time of deployment. A build
-    /// may embed those addresses in the image, so a changed digest shows that the image may be outdated.
+    /// Digest of the public addresses that the derived variables contained when the release was deployed. A
+    /// build may embed those addresses in the image. If the current addresses have a different digest, the
+    /// image may be outdated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address_digest: Option<String>,
 }
@@ -220,8 +221,7 @@ impl Release {
         self.files.get(name).or_else(|| self.variables.get(name))
     }
 
-    /// Replaces this release's spec with a clone of the `other` pointer if the two specs are equal, to save
-    /// memory.
+    /// Makes this release share the allocation of `other` if the two specs are equal, to save memory.
     pub(crate) fn share_spec(&mut self, other: &Arc<Spec>) {
         if self.spec == *other {
             self.spec = Arc::clone(other);
@@ -260,9 +260,9 @@ pub struct Token {
     /// Expiry time in Unix milliseconds. `None` before log format 22.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wall_expires_at: Option<Millis>,
-    /// The user who created the token, directly or through other tokens. `None` for the cluster's first token
-    /// and for tokens from before log format 22. A token that is created with one of those has no creator
-    /// either.
+    /// The user who created the token, directly or through other tokens. `None` for the cluster's first
+    /// token, for tokens from before log format 22, and for tokens that were created by a token without a
+    /// creator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub creator: Option<TokenCreator>,
 }
@@ -322,7 +322,7 @@ pub struct ClusterState {
     pub volume_key: Option<Arc<VolumeKeyRotation>>,
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub databases: Records<Database>,
-    /// Has a record for each database.
+    /// The frequently changing state of each database, such as the reports from its containers.
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub database_stores: Records<DatabaseStore>,
     /// Normalised domains added manually to environments. Does not include domains declared in `temps.toml`.

@@ -118,8 +118,8 @@ pub struct User {
     pub name: String,
     /// Argon2 hash in PHC format. `None` until the user sets a password with a one-time code.
     pub password: Option<Redacted>,
-    /// Log index at which the password or the second factor was set. A sign-in is rejected if either changed
-    /// after it was verified.
+    /// Log index at which the password or the second factor was last set. A sign-in includes the value that
+    /// it saw when it verified the credentials, and is rejected if the value has changed since.
     #[serde(rename = "password_at")]
     pub password_index: Index,
     pub grant: Grant,
@@ -137,7 +137,7 @@ pub struct User {
 /// A user's key for time-based one-time passwords (TOTP, RFC 6238).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecondFactor {
-    /// The TOTP key, encrypted with the cluster's seal.
+    /// The TOTP key, encrypted with the cluster's key for secrets (the seal).
     pub key: Redacted,
     /// Time step of the last accepted code. Only codes of later steps are accepted.
     pub last_step: u64,

@@ -69,8 +69,8 @@ pub struct SavedBackup {
     /// format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<Box<BackupContents>>,
-    /// Whether the backup could not be read back, because the destination denied access or is declared
-    /// write-only. Always `false` if `contents` is `None`.
+    /// Whether this backup was not read back to verify it. This happens if the destination denied the read or
+    /// is declared write-only. Always `false` if `contents` is `None`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_write_only: bool,
 }
@@ -83,7 +83,7 @@ pub struct BackupContents {
     pub index: Index,
     /// The public key that encrypts the backup.
     pub recipient: String,
-    /// The destination of each database that has one.
+    /// The name of the backup destination of each database that has one.
     pub databases: BTreeMap<ProjectId, String>,
     /// The destination from which each environment's volumes would be restored.
     pub volumes: BTreeMap<EnvironmentId, String>,
@@ -94,12 +94,13 @@ pub struct BackupContents {
     /// The live release of each environment whose images are sent to a destination.
     #[serde(default)]
     pub releases: BTreeMap<EnvironmentId, ReleaseId>,
-    /// The deployments that are live, but whose release command has not finished yet.
+    /// The live deployments whose release command removes parts of the schema. Such a command runs at the end
+    /// of the deployment, so it may not have run when the backup was taken.
     #[serde(default)]
     pub pending_migrations: BTreeSet<DeploymentId>,
 }
 
-/// The images and bundles in a destination.
+/// The images and bundles that have been copied to a backup destination, and the status of that copying.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsiteImages {
     /// The saved images, by digest.
@@ -108,21 +109,21 @@ pub struct OffsiteImages {
     pub check_request: Index,
     /// The current series of failed attempts to save images. `None` while saving works.
     pub failure: Option<BackupFailure>,
-    /// When the destination was found to lack an image, on the cluster clock. Each successful upload resets
-    /// it to the current time. Each cluster backup checks for missing images, so this is set even if no
-    /// upload ever begins.
+    /// Start of the current delay in saving images, on the cluster clock. `None` if no image is known to be
+    /// missing. A cluster backup sets it when the destination lacks an image, so a delay is noticed even if
+    /// no upload ever starts. Each successful upload moves it forward to the current time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_since: Option<Millis>,
-    /// The wall-clock time of the last successful upload or check of all images.
+    /// The wall-clock time at which saving or checking all images last finished without a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed_at: Option<Millis>,
-    /// The Temps package that is saved in the destination, or the reason why the leader's version could not
-    /// be saved.
+    /// The Debian package of Temps that is saved in the destination. An error says why the package of the
+    /// leader's version could not be saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub package: Option<Result<SavedPackage, String>>,
 }
 
-/// A Debian package of Temps in a destination.
+/// A Debian package of Temps that is saved in a backup destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPackage {
     pub version: String,
@@ -174,7 +175,8 @@ pub struct BackupDestination {
     /// back to verify them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_write_only: bool,
-    /// When the destination got its current location, in Unix milliseconds. Earlier backups may be elsewhere.
+    /// When the destination's directory or bucket was last set, in Unix milliseconds. Backups from before
+    /// that time may be in a previous location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub located_at: Option<Millis>,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
@@ -182,8 +184,9 @@ pub struct BackupDestination {
 }
 
 impl BackupDestination {
-    /// Returns whether the destination denied reading the last backup, although it is not declared
-    /// write-only. A recovery with the same access key would fail.
+    /// Returns whether the destination unexpectedly denied reading the last backup, which means that a
+    /// recovery with the same access key would fail. Always `false` for a destination that is declared
+    /// write-only.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
         !self.is_write_only && self.last.as_ref().is_some_and(|backup| backup.is_write_only)

@@ -12,8 +12,8 @@ use crate::model::id::{DeploymentId, EnvironmentId, Index, Millis, NodeId, Proje
 pub struct RecoveryKey {
     /// The age recipient (`age1…`) that backups are encrypted to.
     pub recipient: String,
-    /// The public key that verifies the recovery key's signatures, in hex. It must be kept secret, because a
-    /// backup is accepted as authentic if it contains this key.
+    /// The key that verifies signatures made with the recovery key, in hex. Although it is a public key, it
+    /// must be kept secret: a backup is accepted as authentic if it contains this key.
     pub verifier: String,
     /// When the key was set, in Unix milliseconds. For display only.
     #[serde(rename = "set")]
@@ -50,14 +50,15 @@ pub struct RecoveryRecord {
     pub taken_at: Millis,
     /// The log index at which the recovery began.
     pub index: Index,
-    /// Whether this is a rehearsal. A rehearsal never writes to a destination, because the real cluster still uses
-    /// it.
+    /// Whether this recovery is only a rehearsal. A rehearsal never writes to a backup destination, because
+    /// the real cluster still uses the same destinations.
     pub is_rehearsal: bool,
     pub applications: BTreeMap<EnvironmentId, RecoveredApplication>,
     pub databases: BTreeSet<ProjectId>,
-    /// The deployments that were not live yet in the backup.
+    /// Deployments that the recovery cancelled, because they were not yet live when the backup was taken.
     pub cancelled_deployments: BTreeSet<DeploymentId>,
-    /// The deployments whose release command may or may not have run before the loss.
+    /// Deployments whose release command was still pending when the backup was taken. The command may or may
+    /// not have run before the cluster was lost, so the operator must check.
     pub pending_migrations: BTreeSet<DeploymentId>,
     /// The applications that cannot be rolled back, because the image of their previous release was lost.
     pub lost_rollbacks: BTreeSet<EnvironmentId>,
@@ -83,7 +84,7 @@ pub enum RecoveryStage {
     Held,
     Starting,
     Started,
-    /// An operator has stopped the application, before or after the loss.
+    /// An operator stopped the application, either before the cluster was lost or during the recovery.
     Stopped,
 }
 

@@ -9,17 +9,18 @@ use crate::model::id::{EnvironmentId, Index};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseAccess {
-    /// The roles, other than the owner, for which a URL has been issued.
+    /// The database roles, other than the owner, for which Temps has issued a connection URL.
     pub roles: BTreeSet<DatabaseRole>,
-    /// Each environment's older links. Its newest link is in [`crate::model::Database::links`].
+    /// The earlier links of each environment that is linked to this database more than once. The
+    /// environment's newest link is in [`crate::model::Database::links`].
     pub further_links: BTreeMap<EnvironmentId, Vec<DatabaseLink>>,
     /// Number of password rotations so far. Each rotation creates a new generation of logins.
     pub generation: u32,
     pub rotation: Option<Rotation>,
     /// Index of the log entry that last changed the set of valid logins.
     pub revision: Index,
-    /// Whether the pools reset each session after its transaction. It stays set after the pooled links are removed,
-    /// because their URLs may still be in use.
+    /// Whether the connection pools reset a session's state after each transaction. The flag stays set after
+    /// all pooled links are removed, because applications may still use the URLs of those links.
     pub resets_sessions: bool,
 }
 
@@ -27,7 +28,7 @@ pub struct DatabaseAccess {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DatabaseRole {
-    /// The role `app`.
+    /// The role `app`, which owns the database.
     #[default]
     Owner,
     ReadOnly,
@@ -49,6 +50,6 @@ pub enum RotationStage {
     Preparing,
     /// Secrets and releases have the new URLs, and instances with the old ones are being replaced.
     Restarting,
-    /// The primary and the pools remove the old logins and end their sessions.
+    /// The primary and the pools remove the old logins, and close the sessions that use them.
     Revoking,
 }

@@ -21,7 +21,8 @@ pub struct Database {
     /// All passwords, keys and tokens of the database are derived from this.
     pub secret: Redacted,
     pub settings: DatabaseSettings,
-    /// The environment that builds the image. It runs nothing, and routing tables list all services under it.
+    /// The environment that builds the database's image. It runs no instances, but routing tables list all of
+    /// the database's services under its ID.
     pub image: EnvironmentId,
     pub copies: BTreeMap<CopyId, DatabaseCopy>,
     pub last_copy: CopyId,
@@ -30,17 +31,18 @@ pub struct Database {
     /// The copies that may take the leader lock. With PostgreSQL, they have every confirmed write. With
     /// Valkey, they may lack the writes of the last few seconds.
     pub promotable: BTreeSet<CopyId>,
-    /// `None` until the database has run for the first time.
+    /// The copy that was most recently the primary. `None` until the database has run for the first time.
     pub last_primary: Option<CopyId>,
-    /// Whether commits wait even while there is no standby.
+    /// Whether each commit waits for a standby's confirmation, even while no standby is available.
     pub is_strict: bool,
-    /// The wall-clock times of forced promotions, each with the timeline that it abandoned, oldest first. An earlier
-    /// moment is restored from that timeline.
+    /// The wall-clock time of each forced promotion, with the PostgreSQL timeline that it abandoned, oldest
+    /// first. A restore to a moment before such a promotion uses the abandoned timeline.
     pub abandoned_timelines: Vec<(Millis, u32)>,
     pub switch: Option<Switchover>,
     /// The last switchover, if it timed out. Its `since` is the time of the failure.
     pub failed_switch: Option<Switchover>,
-    /// The newest link of each environment. [`Self::links_of`] returns all of them.
+    /// The environments that are linked to this database, each with its newest link. [`Self::links_of`] also
+    /// returns an environment's earlier links.
     pub links: BTreeMap<EnvironmentId, DatabaseLink>,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub access: DatabaseAccess,
@@ -48,7 +50,8 @@ pub struct Database {
     /// still use the pool.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub retired_pools: BTreeMap<EnvironmentId, InstanceId>,
-    /// Set by the first link. A database never serves both previews and permanent environments.
+    /// Whether the database serves previews rather than permanent environments. It never serves both. `None`
+    /// until the first environment is linked to it.
     pub serves_previews: Option<bool>,
     pub origin: Option<DatabaseOrigin>,
     /// The log index of the last request for a backup and a restore test.
@@ -57,15 +60,15 @@ pub struct Database {
     /// Whether a problem has been reported since the database was last free of problems.
     pub is_degraded: bool,
     pub is_removed: bool,
-    /// The highest value that `max_connections` had in the past. Copies inherit this value from their
-    /// primaries, so they still need enough shared memory for it.
+    /// The highest value that `max_connections` had in the past. A copy inherits this value from its primary
+    /// and allocates shared memory for it, so the value restricts how far the memory limit can be lowered.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub peak_connections: u64,
     /// Identifies the backup repository in the bucket. It is 0 for the first repository. A recovery starts a
     /// new repository, whose ID is the wall-clock time of that recovery.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub repository: Millis,
-    /// The repositories that recoveries have restored from, oldest first.
+    /// The backup repositories from which cluster recoveries have restored this database, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_repositories: Vec<FormerRepository>,
     /// Incremented each time a Valkey copy takes the leader lock. Reports from an earlier epoch are rejected.
@@ -77,7 +80,7 @@ pub struct Database {
 /// recovery can be rehearsed and repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerRepository {
-    /// See [`Database::repository`].
+    /// The ID that [`Database::repository`] had while this repository was in use.
     pub id: Millis,
     pub destination: String,
     /// The status of the WAL archive when the cluster's backup was made.
@@ -87,7 +90,7 @@ pub struct FormerRepository {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseSettings {
-    /// 1 or 3.
+    /// The number of copies of the database: 1 or 3.
     pub copies: usize,
     /// The memory limit of each copy, in bytes.
     pub memory: u64,
@@ -100,11 +103,12 @@ pub struct DatabaseSettings {
     pub parameters: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub engine: DatabaseEngine,
-    /// Whether Valkey evicts keys when it is full, and has neither files nor backups.
+    /// Whether this Valkey database is only a cache. A cache evicts keys when it is full, writes nothing to
+    /// disk, and has no backups.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_cache: bool,
-    /// The versions that the database's files depend on. They never change, and a restored database inherits
-    /// them. `None` before log format 22, so read it through [`Self::platform`].
+    /// The engine and Debian versions that the database's files depend on. They never change, and a restored
+    /// database inherits them. `None` before log format 22, so read the value through [`Self::platform`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_platform: Option<DatabasePlatform>,
 }
@@ -181,17 +185,18 @@ pub enum SwitchStage {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseLink {
-    /// The secret that has the URL.
+    /// The name of the secret that contains the database's URL.
     pub variable: String,
     pub is_pooled: bool,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub role: DatabaseRole,
-    /// Whether the pool may reset its sessions after each transaction. `apply` sets this on every link that
-    /// is created in log format 21 or later.
+    /// Whether the connection pool may reset this link's sessions after each transaction. `apply` sets this
+    /// on every link that is created in log format 21 or later.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub allows_reset: bool,
-    /// Whether the link was inferred from a secret that contains the URL. Anybody who knows the URL can set such a
-    /// secret, so this link gets no new password in a rotation.
+    /// Whether Temps created this link by itself, because one of the environment's secrets contains the
+    /// database's URL. An inferred link gets no new password in a rotation, because anybody who knows the old
+    /// URL can set such a secret.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_inferred: bool,
 }
@@ -202,7 +207,8 @@ pub struct DatabaseLink {
 pub struct DatabaseOrigin {
     pub id: ProjectId,
     pub name: String,
-    /// Wall-clock time. `None` for the last moment in the repository, until the restore has found it.
+    /// The wall-clock time to restore to. `None` requests the latest restorable moment, and is replaced once
+    /// the restore has found that moment.
     pub target: Option<Millis>,
     /// The backup repository to restore from: the ID of one of the source database's former repositories, or
     /// `None` for its current repository.

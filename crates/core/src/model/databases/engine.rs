@@ -34,7 +34,8 @@ impl DatabaseEngine {
         Self::ALL.into_iter().find(|engine| engine.name() == name)
     }
 
-    /// Returns the engine's name in the CLI and the API. It is also the process name of a database copy.
+    /// Returns the engine's name in the CLI and the API. It is also the name of the process that runs each
+    /// copy of a database.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,8 +52,8 @@ impl DatabaseEngine {
         }
     }
 
-    /// Returns the platform of all databases that were created in log format 22 or earlier. The result must
-    /// never change. To give new databases a newer platform, add a new log format.
+    /// Returns the engine and Debian versions of all databases that were created in log format 22 or earlier.
+    /// The result must never change. To give new databases newer versions, add a new log format.
     #[must_use]
     pub fn original_platform(self) -> DatabasePlatform {
         match self {
@@ -61,9 +62,9 @@ impl DatabaseEngine {
         }
     }
 
-    /// Returns the revision of the supervisor program that this Temps version puts into the database image.
-    /// Increase it whenever that program's files change. `apply` and the planner must not depend on it,
-    /// because it differs between Temps versions.
+    /// Returns the revision of `temps-database`, the program that this Temps version puts into the database
+    /// image. Increase it whenever that program's files change. `apply` and the planner must not depend on
+    /// it, because it differs between Temps versions.
     #[must_use]
     pub fn program_revision(self) -> u32 {
         match self {
@@ -71,7 +72,7 @@ impl DatabaseEngine {
         }
     }
 
-    /// Returns the port for applications.
+    /// Returns the port that applications connect to.
     #[must_use]
     pub const fn port(self) -> u16 {
         match self {

@@ -1,4 +1,6 @@
-//! The checks around a release command: its rehearsal and its lock guard. See docs/design/migrations.md.
+//! The two safety checks for a release command. The rehearsal first runs the command against a scratch copy
+//! of the schema. The lock guard then stops the real run if it blocks the application for too long. See
+//! docs/design/migrations.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,27 +18,27 @@ pub struct MigrationChecks {
     pub databases: BTreeSet<ProjectId>,
     /// The databases whose report for this stage is still missing.
     pub pending: BTreeSet<ProjectId>,
-    /// The instance that rehearses the command.
+    /// The instance that runs the release command against the scratch servers.
     pub rehearsal: Option<InstanceId>,
     /// The first report that makes the deployment fail, with the name of the database that sent it.
     pub objection: Option<(String, MigrationReport)>,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub attempt: RehearsalAttempt,
-    /// The reports of databases in `pending` that still have old transactions open. The command waits for
-    /// those transactions.
+    /// The latest report of each database in `pending` that still has old transactions open. The release
+    /// command does not start until those transactions have ended.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub open_transactions: BTreeMap<ProjectId, MigrationReport>,
-    /// Whether `Closing` began because the command reached its timeout.
+    /// Whether the `Closing` stage began because the release command timed out.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub has_timed_out: bool,
-    /// Notes for the user. During the rehearsal, they say what the scratch copies lack. After the command, they say
-    /// what needs repair.
+    /// Notes for the user. During the rehearsal, they list what is missing from the scratch copies of the
+    /// databases. After the release command has run, they list what needs repair.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
-/// The current attempt of a rehearsal. A rehearsal is retried once if it violated a foreign key to a table
-/// whose rows were not copied.
+/// The current attempt of a rehearsal. A rehearsal is retried once if the release command violated a foreign
+/// key to a table whose rows were not copied to the scratch server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RehearsalAttempt {
@@ -63,13 +65,15 @@ pub enum MigrationStage {
     /// Each primary checks whether the live release would still work with the migrated schema on the scratch
     /// server.
     Judging,
-    /// Each primary creates the command's logins, waits for old transactions, and then watches the command's sessions.
+    /// Each primary creates logins for the release command and waits for old transactions to end. It then
+    /// watches whether the command's sessions block the application.
     Guarding,
-    /// The command has exited or timed out, and each primary closes the command's sessions.
+    /// The release command has exited or timed out, and each primary closes the command's sessions.
     Closing,
 }
 
-/// A primary's report about a rehearsal or a guarded command. Its text never quotes values from the database.
+/// A primary's report about the rehearsal or the real run of a release command. Its text never quotes values
+/// from the database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationReport {
     pub id: DeploymentId,
@@ -78,7 +82,8 @@ pub struct MigrationReport {
     pub summary: String,
     #[serde(default)]
     pub details: Vec<String>,
-    /// Whether the rehearsed command has violated a foreign key to a table that is empty only in the copy.
+    /// Whether the rehearsal violated a foreign key to a table that has rows in the real database, but is
+    /// empty on the scratch server.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub missed_rows: bool,
 }
@@ -86,24 +91,27 @@ pub struct MigrationReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationOutcome {
-    /// The copy of the schema accepts connections.
+    /// The scratch server has a copy of the schema and accepts connections.
     Ready,
     Passed,
     /// The migration would break the live release.
     Refused,
     /// The rehearsal cannot be carried out.
     Unavailable,
-    /// The command's logins exist, but the command must wait for open transactions that would block it.
+    /// The release command's logins exist, but the command must wait for open transactions that would block
+    /// it.
     Waiting,
-    /// The command's logins exist, and it may start.
+    /// The release command's logins exist, and the command may start.
     Guarded,
-    /// The command has blocked the application for too long, and its sessions have ended.
+    /// The release command blocked the application for too long, so the primary closed the command's
+    /// sessions.
     Blocked,
-    /// The command's sessions have ended. The details say what needs repair.
+    /// The release command's sessions are closed. The report's `details` list what needs repair.
     Closed,
 }
 
-/// Counts the live release's failures between the start of a deployment and the start of its release command.
+/// The live release's failures between the start of a deployment and the start of its release command. Later
+/// failures are compared with this baseline, to detect that the command harmed the application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandBaseline {
     pub failures: Ratio,

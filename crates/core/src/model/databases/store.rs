@@ -19,7 +19,7 @@ pub struct DatabaseStore {
     /// When the backup destination last changed, on the cluster clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups_moved_at: Option<Millis>,
-    /// The last OOM kill. Cleared when the memory limit is raised.
+    /// The last OOM kill of one of the database's copies. Cleared when the memory limit is raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_kill: Option<OomKill>,
     /// The epoch and the replication offset of each copy of Valkey.
@@ -61,7 +61,7 @@ pub struct PartReport {
     /// The [revision](crate::model::DatabaseAccess::revision) of the logins that a primary or a pool has applied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logins: Option<Index>,
-    /// A role that a link refers to, but that the application has not created in the database.
+    /// A PostgreSQL role that a linked application is configured to log in as, but has not created yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_role: Option<String>,
     /// The version of PostgreSQL or Valkey.
@@ -78,7 +78,8 @@ pub struct PartReport {
     /// The [protocol](crate::databases::PROTOCOL) that the part's image speaks, or 0 for an image of Temps 0.15.
     #[serde(skip_serializing_if = "crate::model::is_default")]
     pub protocol: u16,
-    /// The [revision](crate::model::DatabaseEngine::program_revision) of the part's program, or 0 before Temps 0.17.
+    /// The [revision](crate::model::DatabaseEngine::program_revision) of the `temps-database` program in the
+    /// part's image, or 0 before Temps 0.17.
     #[serde(skip_serializing_if = "crate::model::is_default")]
     pub revision: u32,
     /// Whether this standby has detected that the copy it replicates from is no longer the primary.
@@ -105,7 +106,7 @@ pub struct Shortages {
     pub import: bool,
 }
 
-/// In bytes.
+/// The free and total space of a disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSpace {
     pub free: u64,

@@ -135,8 +135,8 @@ impl Source {
         if let Source::Build { options, .. } = self { options.last_rebuild } else { None }
     }
 
-    /// Returns the source in the form that a release stores: with `rebuild` cleared and `last_rebuild` set. A
-    /// build of that source uses no cached layers from before that rebuild.
+    /// Returns the source in the form that a release stores: with `rebuild` cleared and `last_rebuild` set.
+    /// Building the returned source uses no layers that were cached before the release `last_rebuild`.
     pub(crate) fn with_last_rebuild(&self, last_rebuild: Option<ReleaseId>) -> Self {
         let mut source = self.clone();
         if let Source::Build { options, .. } = &mut source {

@@ -82,12 +82,13 @@ pub enum Cause {
         /// Last lines of the command's output.
         log_tail: Vec<String>,
     },
-    /// The release command would harm the application or has harmed it, or its rehearsal could not run.
+    /// The release command failed a migration check: it would harm the application, it has already done so,
+    /// or its rehearsal could not run.
     Migration {
         reason: String,
         /// Lines that show the evidence and tell the user what to do.
         details: Vec<String>,
-        /// Last lines of the command's output.
+        /// Last lines of the release command's output.
         log_tail: Vec<String>,
     },
     /// The smoke test failed or timed out.
@@ -95,7 +96,7 @@ pub enum Cause {
         instance: InstanceId,
         node: NodeId,
         reason: String,
-        /// Last lines of the command's output.
+        /// Last lines of the smoke test's output.
         log_tail: Vec<String>,
     },
     /// Too many requests reached no instance. The release is not at fault, so it stays live.

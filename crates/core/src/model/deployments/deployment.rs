@@ -146,7 +146,8 @@ pub struct Deployment {
     /// The node that builds or has built the image.
     #[serde(default)]
     pub builder: Option<NodeId>,
-    /// The image in the builder's engine, from the end of the build until the image is stored.
+    /// The built image while it exists only in the builder node's container engine. Cleared once the image is
+    /// stored as an artifact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unstored_image: Option<Box<Artifact>>,
     /// When an earlier deployment first built the same image, in Unix milliseconds. It is stored because that
@@ -209,10 +210,11 @@ pub struct Deployment {
     /// Whether the operator has turned off automatic rollback, so that the release stays even if its requests fail.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub no_rollback: bool,
-    /// Whether an operator has ended the watch period.
+    /// Whether an operator has promoted the deployment, which ends its watch period early.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_promoted: bool,
-    /// Whether `to` is a copy of the rollback's target that keeps the current values of rotated secrets.
+    /// Whether this rollback keeps the current values of rotated secrets. If so, `to` is a copy of the target
+    /// release that contains those values.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub keeps_secrets: bool,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
@@ -224,8 +226,8 @@ pub struct Deployment {
     /// The nodes whose request counts are incomplete.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub uncounted_nodes: BTreeSet<NodeId>,
-    /// The normal error rate of each worker process, which new workers are compared with. Kept until the
-    /// deployment ends.
+    /// The rate at which each worker process normally logs error lines. New workers are compared with this
+    /// baseline. Kept until the deployment ends.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub usual_error_lines: SmallMap<String, ErrorLines>,
     /// The first new worker that logged far more error lines than the baseline. If that finding is
@@ -271,8 +273,8 @@ impl Deployment {
         self.migration.as_deref().filter(|_| self.is_in_command_phase())
     }
 
-    /// Returns whether the deployment is paused after any rehearsal, but before its release command starts.
-    /// No deadline applies during such a pause.
+    /// Returns whether the deployment is paused just before its release command: the rehearsal is over or was
+    /// skipped, and the command has not started. No deadline applies during such a pause.
     pub(crate) fn is_paused_before_command(&self) -> bool {
         self.paused_by.is_some()
             && self.command_instance.is_none()

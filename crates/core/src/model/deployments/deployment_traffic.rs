@@ -62,7 +62,8 @@ impl DeploymentTraffic {
         self.latest.get(&node).map_or(elapsed > REPORT_TIMEOUT, |previous| report.is_reset_since(previous))
     }
 
-    /// Restarts the counting from the latest reports. The baseline is kept.
+    /// Restarts the request counts from zero, taking each node's latest report as the new starting point.
+    /// Keeps `baseline`, the traffic from before the deployment.
     pub(crate) fn restart(&mut self) {
         self.at_start = self.latest.clone();
         (self.from_exited_edges, self.at_watch_start) = (SmallMap::default(), None);

@@ -21,14 +21,13 @@ const BREACH_THRESHOLD: u64 = 10_000;
 const MAX_POINTS_PER_SAMPLE: u64 = 4_000;
 /// Scores are capped so that they fall back quickly if both releases turn out to be failing.
 const MAX_POINTS: u64 = 20_000;
-/// A score at or above this makes a release suspect.
+/// A score at or above this threshold makes a release suspect, which starts the `BLIP_TIME` period.
 const SUSPECT_POINTS: u64 = 3_000;
 /// How long a release must have been suspect before its score can reach the breach threshold. This tolerates
 /// a five-second burst of failures, plus the time that nodes need to report it.
 const BLIP_TIME: Millis = 7_000;
-/// Threshold for deciding that failures have ended. The earlier failure rate predicts how many recent
-/// requests should have failed. Once it predicts this many, but the requests were good, the failures count as
-/// ended.
+/// Threshold for deciding that a burst of failures has ended. The burst is over once so many good requests
+/// have followed it that this number of them would have failed at the burst's failure rate.
 const MISSING_FAILURES: u64 = 10;
 /// A rate of 100%, in parts per million.
 pub const MILLION: u64 = 1_000_000;

@@ -1,5 +1,5 @@
-//! Finds the age of a release's image, and an environment's last `--rebuild`, which determines the build
-//! cache to use.
+//! Finds the age of a release's image. Also finds an environment's last `--rebuild`, which determines the
+//! build cache to use.
 
 use crate::model::{
     ClusterState, Deployment, EnvironmentId, EventGroup, EventKind, Millis, Phase, Release, ReleaseId, Source,
