@@ -1,4 +1,4 @@
-//! Declares enums whose variants cross the API as strings.
+//! Declares enums whose variants the API sends as strings.
 
 /// Declares enums with a name for each variant, and the conversions in both directions.
 #[macro_export]

@@ -294,8 +294,8 @@ fn describe_deployment(
             }
             lines.extend(traffic_line(d).into_iter().chain(d.incidents.describe()));
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
-            // While older nodes remain, add the "Roll back" line that they add. Their state hash includes
-            // this text, so omitting it would make the hashes differ.
+            // Add the "Roll back" line as long as any node runs an older version that adds it. The text is
+            // part of the state hash, so all nodes must produce the same text.
             if d.phase == Phase::Failed
                 && !matches!(stage, Stage::Finalizing | Stage::Serving)
                 && !LogFormat::of_all_nodes(state).allows_new_wording()
@@ -429,7 +429,7 @@ pub fn expiring_certificates(state: &ClusterState, wall_time: Millis) -> Vec<(Ce
     expiring_certificates_in_format(state, wall_time, state.format())
 }
 
-/// Like [`expiring_certificates`], as an entry of log format `format` finds them.
+/// Like [`expiring_certificates`], but applies the rules of the log format `format`.
 pub(crate) fn expiring_certificates_in_format(
     state: &ClusterState,
     wall_time: Millis,

@@ -1,4 +1,4 @@
-//! Events, waits and problems, and the notifications about them.
+//! Events, [waits](crate::waits) (work that is blocked) and problems, and the notifications about them.
 
 pub(super) mod event;
 pub(super) mod notify;

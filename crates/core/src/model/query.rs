@@ -223,21 +223,21 @@ impl ClusterState {
         self.releases.get(&release).map(|release| release.verdict).unwrap_or_default()
     }
 
-    /// Returns whether to report an environment's outages and waits. They are reported only for applications:
-    /// previews get no such reports, and databases have their own messages.
+    /// Returns whether to send notifications when an environment is down or blocked. This is false for
+    /// previews, and for managed databases, which have their own notifications.
     #[must_use]
     pub fn reports_problems_of(&self, environment: &Environment) -> bool {
         matches!(Workload::of(self, environment), Workload::Application)
     }
 
-    /// Whether an instance of the release has ever been in routing.
+    /// Whether an instance of the release has ever been added to the routing tables.
     pub(crate) fn has_served(&self, release: &Release) -> bool {
         let mut instances = self.instances.in_group(InstanceGroup::ByEnvironment(release.environment));
         instances.any(|i| i.release == release.id && i.admitted.is_some())
     }
 
-    /// Returns the finished deployment that rolled out `release`. If the release is a copy, a deployment of
-    /// its original also matches.
+    /// Returns the finished deployment that rolled out `release`. If an automatic rollback created `release`
+    /// as a copy of an older release, a deployment of that older release also matches.
     #[must_use]
     pub fn deployment_of(&self, release: &Release) -> Option<&Deployment> {
         let deployments = self.deployments_of(release.environment).filter(|d| d.phase.is_terminal());

@@ -1,4 +1,4 @@
-//! Volumes, their tasks, and the data that containers write outside them.
+//! Volumes, the tasks that back up, restore or move them, and the data that containers write outside volumes.
 
 pub(super) mod container_data;
 pub(super) mod key;

@@ -51,7 +51,8 @@ pub struct Assignment {
     pub builds: BTreeMap<DeploymentId, BuildTask>,
     /// Smoke tests to run now, keyed by the instance in which each runs.
     pub smoke_tests: BTreeMap<InstanceId, SmokeTest>,
-    /// Images that other nodes are still storing, and that this node will need.
+    /// Images that this node will need, and that their builders are still writing to the artifact store. The
+    /// node starts to copy them early.
     pub incoming_images: BTreeMap<DeploymentId, IncomingImage>,
     /// The properties that this node last reported, such as its runtime and labels.
     pub facts: crate::model::NodeFacts,
@@ -140,15 +141,17 @@ pub struct InstanceTask {
     pub extra_files: InjectedFiles,
     /// Host names through which the instance reaches other processes and linked projects.
     pub link_names: BTreeSet<String>,
-    /// The subset of `link_names` that refers to the application's own processes. These names are optional
-    /// because Temps adds them automatically, and the application may never use them.
+    /// The subset of `link_names` that refers to the application's own processes. The instance starts even if
+    /// such a host name cannot be set up, because Temps adds these names automatically and the application
+    /// may never use them.
     pub optional_link_names: BTreeSet<String>,
     /// How long the instance may go without answering any request before timed-out health checks count against it.
     pub max_silence: Millis,
     /// The host names of each database that must resolve to its scratch server. Set only for the rehearsal of
     /// a release command.
     pub scratch_hosts: BTreeMap<String, BTreeSet<String>>,
-    /// Whether the instance is a part of a managed database, which reaches its node's server through a socket.
+    /// Whether the instance belongs to a managed database. If so, its container mounts a socket through which
+    /// it reaches the Temps server on its node.
     pub is_database: bool,
     /// Whether the instance belongs to a preview. A preview's resources, including volumes, are deleted with
     /// its environment.
@@ -346,8 +349,8 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         host,
         min_uptime: health.interval * u64::from(health.healthy_threshold),
         stop_grace: stop_grace_period(&release.spec, &process),
-        // Replace an unresponsive instance at once if the replacement can start beside it. If the instance
-        // must stop first, give its requests time to finish.
+        // Allow no time for an unresponsive instance to recover if a replacement can start beside it. Without
+        // surge, the instance must stop first, so give its requests time to finish.
         max_silence: match strategy::limits(&release.spec, &instance.process).surge {
             0 => process.requests.longest_wait().unwrap_or(drain_timeout(&release.spec, &process)),
             _ => 0,

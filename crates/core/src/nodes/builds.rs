@@ -8,8 +8,8 @@ use crate::text::frozen;
 /// The label by which an operator chooses the nodes that build. Its value is `true` or `false`.
 pub const BUILDER_LABEL: &str = "temps-builder";
 
-/// How much the operator prefers a node for builds, best first. A node builds only if no node with a better
-/// preference can.
+/// A node's priority for builds, as set by [`BUILDER_LABEL`], highest first. A node builds only if no node
+/// with a higher priority is able to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Preference {
     First,
@@ -35,7 +35,8 @@ pub(crate) fn ran_out_of_memory(deployment: &Deployment, node: NodeId) -> bool {
     deployment.builder == Some(node) && (*out_of_memory || reason.starts_with(frozen::BUILD_OUT_OF_MEMORY))
 }
 
-/// Returns the running builds on a node that compete with the build of `deployment`.
+/// Returns the builds on `node` that occupy the slot which `deployment` needs. A node has one slot for
+/// building from source, and one for storing a prebuilt image.
 pub(crate) fn competing_builds<'a>(
     state: &'a ClusterState,
     node: NodeId,

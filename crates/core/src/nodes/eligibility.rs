@@ -1,4 +1,5 @@
-//! The one rule for whether a node can run a workload. Placement, admission, drains, volumes and databases all use it.
+//! Decides whether a node can run a workload. Placement, admission, drains, volumes and databases all use
+//! this check.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +47,8 @@ impl<'a> Requirements<'a> {
     pub(crate) fn of_release(state: &ClusterState, release: &'a Release) -> Self {
         let unbuilt = Self::of_spec(release.source.runtime(), &release.spec);
         let built = Self { artifact: release.artifact.as_ref(), ..unbuilt };
-        // A bundle does not state its architecture. It counts as x86-64, unless no suitable node is.
+        // Assume that a bundle needs x86-64, because it does not state its architecture. If no suitable node
+        // has that architecture, accept any.
         let is_bundle = built.artifact.is_some_and(|artifact| artifact.kind == ArtifactKind::Bundle);
         if is_bundle && !state.nodes.values().any(|node| built.fits(node, Purpose::Later)) {
             unbuilt

@@ -44,8 +44,8 @@ pub(crate) fn missing_processes<'a>(state: &'a ClusterState, environment: &Envir
     names
 }
 
-/// Whether a missing process still has a routed instance that fails only its health check, and so may still answer
-/// requests.
+/// Whether a process that counts as down may still answer requests. This is the case if one of its routed
+/// instances fails health checks, but is neither hung nor on an unreachable node.
 pub(crate) fn fails_only_checks(state: &ClusterState, environment: &Environment, process: &str) -> bool {
     state
         .instances_of(environment.id, process)

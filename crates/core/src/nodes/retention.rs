@@ -65,9 +65,9 @@ impl ClusterState {
         RetainedIndex::update(self.derived.retained_index.clone(), self)
     }
 
-    /// Returns the release that represents a deployment when old releases are pruned. A rollback that kept
-    /// rotated secrets is represented by the release it restored, so that repeated rollbacks do not push
-    /// older releases out.
+    /// Returns the release that a deployment counts as when old releases are pruned. A rollback that keeps
+    /// rotated secrets runs a copy of an older release, and counts as that older release. This way, repeated
+    /// rollbacks do not use up the `rollback.keep` limit.
     pub(crate) fn retained_release(&self, deployment: &Deployment) -> ReleaseId {
         match deployment.kind {
             DeploymentKind::Rollback { target } if deployment.keeps_secrets => {

@@ -1,4 +1,4 @@
-//! The notifications of problems that have no event of their own.
+//! Builds the notifications for problems that no dedicated event reports.
 
 use super::{MAX_LINE_CHARS, cluster_notification};
 use crate::model::{ClusterState, Millis, Notification, ProblemNotice, Topic};

@@ -9,12 +9,14 @@ use crate::nodes::eligibility::{Purpose, Requirements};
 use crate::nodes::outage::PRODUCTION;
 use crate::workload::Workload;
 
-/// How long a build waits for the busy node that has its cache before it uses an idle node instead.
+/// How long a build waits for a busy node that has the environment's build cache. After this time, the build
+/// may use another node.
 const CACHE_WAIT: Millis = 15_000;
 /// How long a queued build waits before it interrupts a running build that [must yield](must_yield_to).
 const INTERRUPT_WAIT: Millis = 30_000;
 
-/// Returns the node that should build a deployment's image now. Production and databases go first, and previews go last.
+/// Returns the node that should build a deployment's image now, or `None` if the build must wait. Builds for
+/// production and databases have the highest priority, and builds for previews the lowest.
 pub(super) fn pick_builder(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<NodeId> {
     let node = available_node(state, deployment, now)?;
     let rank = |d: &Deployment| {
@@ -83,9 +85,9 @@ fn available_node(state: &ClusterState, deployment: &Deployment, now: Millis) ->
     let mut earlier_builds =
         state.deployments_of(environment.id).filter(|d| builds::is_from_source(state, d));
     let runners: Vec<_> = candidate_nodes(state, environment, release).map(|node| node.id).collect();
-    // Prefer the last builder only if it can also run the release, or if no usable builder can. This moves
-    // the builds of an application with volumes back to the node with the volumes, which needs the image
-    // anyway.
+    // Prefer the node that built last time only if it can also run the release, or if no usable builder can
+    // run it. As a result, an application with volumes is built on the node that has the volumes, where the
+    // image is needed anyway.
     let suits_release =
         |id: &NodeId| runners.contains(id) || !nodes.iter().any(|node| runners.contains(&node.id));
     let last_build = earlier_builds.find(|d| d.builder.is_some());

@@ -130,8 +130,8 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
                 || remaining_count > 0 && reach::dependent_edge(state, instance, &serving_ids).is_none();
             remaining_count >= min_serving && (goal.limits.allow_zero || goal.desired == 0 || is_replaced())
         } else {
-            // Keep an instance that is not serving unless enough others are routed, because it may recover when a
-            // failed dependency returns.
+            // Drain an instance that is not serving only if enough other instances are routed. The instance
+            // may recover when a failed dependency works again.
             min_serving == 0
                 || routed_count > min_serving
                     && (remaining_count > 0 || instance.is_unhealthy() && !is_joining)
@@ -148,8 +148,9 @@ fn drain_surplus(state: &ClusterState, goal: &Goal<'_>, active_instances: &[&Ins
     evict::evict(state, goal, &old_instances, goal.keep_old, &mut remaining, plan);
 }
 
-/// Sorts a process's instances in removal order: evicted instances first, then those that never served, those of the
-/// worst release, unhealthy ones, and those on the most loaded node. Ties go to the highest slot.
+/// Sorts a process's instances in removal order. Evicted instances come first, then those that never served,
+/// those of the worst release, unhealthy ones, and those on the node with the most instances of the process.
+/// In a tie, the highest slot number comes first.
 fn in_removal_order<'a>(
     state: &ClusterState,
     goal: &Goal<'_>,

@@ -1,4 +1,5 @@
-//! Plans the parts of managed databases, one step at a time. A failover begins when the primary's session ends.
+//! Plans the copies, connection pools and backups of managed databases, one step at a time. A failover begins
+//! when the planner ends the primary's session, which releases the leader lock.
 
 mod pools;
 mod switchover;
@@ -28,8 +29,8 @@ pub(super) fn plan_databases(state: &ClusterState, now: Millis, plan: &mut Plan)
             let step = next_step(view, now);
             plan.actions.extend(step.map(|step| Action::Database { database: view.database.id, step }));
         });
-        // Poll once a second, because reports and timeouts do not change the state's revision, and so do not
-        // wake the planner.
+        // Poll once a second. Status reports from database containers and expiring timeouts do not change the
+        // state's revision, so they do not wake the planner.
         plan.schedule_wakeup(now.saturating_add(1_000));
     }
 }
@@ -108,15 +109,17 @@ fn is_unusable(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
     let stable_at =
         [id, primary].into_iter().filter_map(|id| view.node(id)).map(|node| node.stability.stable_at);
     let stable_at = stable_at.fold(source.since, Millis::max);
-    // Replace a stalled copy only after the problem has been reported. Otherwise clones that keep failing would go
-    // unnoticed.
+    // Replace a stalled standby only after users have been notified of the problem. Silent replacements would
+    // hide that each new standby fails too.
     let is_stuck =
         view.stall(id).is_some() && view.is_reported_lost(id) && now >= stable_at.saturating_add(STABLE_TIME);
-    // If no standby streams, commits wait for this clone. One stale copy is kept meanwhile.
+    // A stuck standby may be replaced by a new clone even if commits must then wait for that clone. Allow
+    // only one such clone at a time, so that the data of another stale standby is kept meanwhile.
     let is_only_clone = database.copies.len() >= database.settings.copies
         && database.copies.iter().all(|(other, copy)| *other == id || copy.was_healthy);
     let is_expendable = view.is_dispensable(id) || is_only_clone || !copy.was_healthy;
-    // The primary shows that it is alive by releasing its synchronous standby.
+    // Never remove a standby that may still be promoted. Wait until the primary releases it as a synchronous
+    // standby, which proves that the primary is alive.
     !database.promotable.contains(&id)
         && (view.has_lost_volume(DatabasePart::Copy(id)) || is_stuck && is_expendable)
 }

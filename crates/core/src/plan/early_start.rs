@@ -68,8 +68,9 @@ impl<'a> EarlyStart<'a> {
         .then_some(Self { deployment: deployment.id, environment, release, process, builder })
     }
 
-    /// Starts the instance, unless it exists or has failed. Does nothing if the plan has other actions for the
-    /// environment.
+    /// Starts the release's first instance on the builder, if that node is reachable and has capacity. Does
+    /// nothing if the instance already exists or has failed, if it would exceed the surge limit, or if the
+    /// plan has other actions for the environment.
     pub(super) fn plan(self, state: &ClusterState, plan: &mut Plan) {
         let Self { deployment, environment, release, process, builder } = self;
         let running = || state.instances_of(environment.id, process).filter(|i| i.occupies_node());

@@ -1,6 +1,6 @@
-//! Evicts instances from nodes that are draining, degraded or being rebalanced, and those that must reconnect to
-//! a database. Replacements respect the process's surge and unavailability limits. For a stop-first process, the
-//! old instance stops before the new one starts.
+//! Evicts instances from nodes that are draining, degraded or being rebalanced. Also replaces instances that
+//! must reconnect to a database. Replacements respect the process's surge and unavailability limits. For a
+//! stop-first process, the old instance stops before the new one starts.
 
 use super::goal::Goal;
 use super::{Plan, placement};
@@ -9,7 +9,7 @@ use crate::model::{ClusterState, Instance, InstanceId, ObservedState, Reason};
 use crate::nodes::reach;
 use crate::rollout::strategy::Limits;
 
-/// The instances of a process that stay in routing after the drains that are planned so far.
+/// The instances of a process that will still be in the routing tables after the drains planned so far.
 pub(super) struct Remaining {
     pub(super) serving_ids: Vec<InstanceId>,
     /// Number of routed instances, including unhealthy ones.
@@ -59,8 +59,9 @@ fn reason_to_move(state: &ClusterState, instance: &Instance) -> Option<Reason> {
     candidates.any(|other| current_node.draining || other.id != node && !other.unreachable).then_some(reason)
 }
 
-/// Returns the limits that apply during eviction. An instance may overlap with its replacement even if
-/// releases must not overlap, because both belong to the same release, unless they would share volumes.
+/// Returns the limits that apply during eviction. The replacement may start before the old instance stops:
+/// `no_overlap` only separates different releases. This does not apply if the goal has volumes or sets
+/// `stops_first`.
 fn limits(goal: &Goal<'_>) -> Limits {
     if goal.limits.no_overlap && !goal.stops_first && !goal.has_volumes {
         return Limits { surge: 1, unavailable: 0, allow_zero: false, no_overlap: true };

@@ -53,7 +53,8 @@ pub(super) struct Goal<'a> {
     /// Whether the release is still being evaluated. If so, an exiting instance triggers a rollback instead
     /// of a delayed restart.
     pub(super) under_analysis: bool,
-    /// Whether `max_instances` ignores the instances of other releases, so that they cannot delay a rollback.
+    /// Whether the goal is a rollback that starts all its instances at once. If so, instances of other
+    /// releases do not count towards `max_instances`, so that they cannot delay the rollback.
     pub(super) is_restoring: bool,
     /// Total desired instance count. The surge and unavailability limits are relative to it.
     pub(super) desired: u32,
@@ -136,11 +137,12 @@ impl<'a> Goal<'a> {
         self.maximize_surge();
     }
 
-    /// Lets all instances of a rollback's target start at once, unless surging is disabled.
+    /// Lets all instances of the release that a rollback restores start at once, unless the surge limit is 0.
     pub(super) fn maximize_surge(&mut self) {
         if self.limits.surge > 0 {
             self.limits.surge = self.limits.surge.max(self.desired);
-            // Keep the running instances until their replacements serve, because the target may fail to start.
+            // Keep the running instances until their replacements serve, because the restored release may
+            // fail to start.
             self.limits.unavailable = 0;
             self.is_restoring = true;
         }
@@ -154,8 +156,8 @@ impl<'a> Goal<'a> {
             .filter(|i| i.occupies_node() && !self.is_target(i) && Some(i.release) != self.upcoming_release)
     }
 
-    /// Whether an old instance is unhealthy or of a bad release, and so should be replaced by one of
-    /// `refill_release`.
+    /// Whether an old instance should be replaced by an instance of `refill_release`. This applies if the
+    /// instance is unhealthy, or if it runs a different release that has a bad verdict.
     pub(super) fn should_replace(&self, state: &ClusterState, instance: &Instance) -> bool {
         instance.is_unhealthy()
             || Some(instance.release) != self.refill_release && state.verdict(instance.release).is_bad()

@@ -48,15 +48,15 @@ fn objection(database: &str, MigrationReport { outcome, summary, details, .. }: 
     }
 }
 
-/// Returns why one of the databases cannot go on with the rehearsal.
+/// Returns why the release command cannot be rehearsed on one of the linked databases.
 fn interruption(state: &ClusterState, checks: &MigrationChecks) -> Option<Cause> {
     checks.databases.iter().filter_map(|id| state.databases.get(id)).find_map(|database| {
         let name = &database.name;
         if !DatabaseView::new(state, database).has_current_copies() {
             return Some(could_not_run(&format!("{name} needs `temps databases update {name}`")));
         }
-        // Fail during a password rotation, because a scratch server has only the logins that existed when it was
-        // created.
+        // Fail while a password rotation is being prepared. The rehearsal's scratch server has only the
+        // logins that existed when it was created, so it may lack the new ones.
         let is_rotating = database.access.rotation?.stage == RotationStage::Preparing;
         is_rotating
             .then(|| could_not_run(&format!("the passwords of {name} are being rotated; deploy again")))

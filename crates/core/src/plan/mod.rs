@@ -52,7 +52,8 @@ pub struct Plan {
     pub actions: Vec<Action>,
     /// Time of the next planning run, on the cluster clock.
     pub wake_at: Option<Millis>,
-    /// The subjects whose planning panicked, each with the panic's message. Only [`plan_isolated`] fills this list.
+    /// The parts of the plan that panicked, such as an environment or a database. Each entry has the part's
+    /// name and the panic's message. Only [`plan_isolated`] fills this list.
     pub failures: Vec<(String, String)>,
     isolates_panics: bool,
     /// Index in `actions` of the first action for the environment being planned.

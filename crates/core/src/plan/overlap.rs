@@ -28,8 +28,9 @@ pub(super) fn slowly_draining<'a>(
     present_instances.iter().copied().filter(is_slow).take(goal.desired as usize).collect()
 }
 
-/// Whether a node has enough memory for an instance above the surge limit. If the process sets no `memory`,
-/// its usage is unknown, so the answer is false for any node that still has one of the draining instances.
+/// Whether a node has enough memory for an instance above the surge limit. A node that still runs one of the
+/// `draining` instances qualifies only if both releases set `memory` for the process, because memory usage is
+/// unknown without that limit.
 pub(super) fn fits(
     state: &ClusterState,
     goal: &Goal<'_>,

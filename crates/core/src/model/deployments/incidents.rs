@@ -13,8 +13,8 @@ pub struct Incidents {
     pub had_worker_errors: bool,
     /// Whether any node's request counts are incomplete.
     pub lacks_counts: bool,
-    /// Whether most clients of the new release disconnected before the response. Even clients that waited
-    /// only briefly count.
+    /// Whether most requests to the new release ended because the client disconnected before the response.
+    /// This includes clients that waited only briefly.
     pub was_abandoned: bool,
 }
 
@@ -27,7 +27,7 @@ impl Incidents {
         self.describe_faults().chain(gaps)
     }
 
-    /// Like [`describe`](Self::describe), but says nothing about missing counts.
+    /// Like [`describe`](Self::describe), but omits the sentence about missing request counts.
     pub(crate) fn describe_faults(self) -> impl Iterator<Item = String> {
         let outage = self.had_outage.then(|| "A process was down or hung during the deployment".to_owned());
         let workers = match self.killed_workers {

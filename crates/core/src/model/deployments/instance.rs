@@ -127,7 +127,8 @@ pub struct Instance {
     pub admitted: Option<Index>,
     /// Index of the log entry that removed the instance from the routing tables.
     pub withdrawn: Option<Index>,
-    /// When the instance was withdrawn, on the cluster clock. `None` before log format 21.
+    /// When the instance was removed from the routing tables, on the cluster clock. `None` before log format
+    /// 21.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub withdrawn_at: Option<Millis>,
     /// Set once the instance is running.
@@ -145,7 +146,8 @@ pub struct Instance {
     /// instance.
     #[serde(rename = "drain_timed")]
     pub drain_timer_started: bool,
-    /// The drain timeout of the release that replaces the instance, if that is longer than its own.
+    /// Overrides the instance's own drain timeout. Set if the release being deployed has a longer drain
+    /// timeout, and holds that longer value.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub raised_drain_timeout: Option<Millis>,
     /// Number of requests in flight when draining started, once the node has reported it.
@@ -195,9 +197,9 @@ pub struct Instance {
     /// The paths outside `[volumes]` where the instance's container has written data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsaved: Vec<crate::model::UnsavedData>,
-    /// The `Host` header for health checks. Set if the instance learns its host names from derived variables.
-    /// It does not change after the instance starts, because the application may reject domains that are
-    /// added later.
+    /// The `Host` header for health checks. Set if the application gets its host names from derived
+    /// variables. The header is fixed when the instance starts, because a running application may reject a
+    /// domain that was added later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health_host: Option<Box<str>>,
 }
@@ -327,8 +329,8 @@ pub enum InstanceGroup {
 }
 
 impl InstanceGroup {
-    /// Returns the group of a process's instances. It uses only half of the name's hash, so that index keys stay at
-    /// 16 bytes.
+    /// Returns the index key for the instances of one process. The key has only 32 bits of the hash of the
+    /// process name, so that it fits in 16 bytes.
     pub(in crate::model) fn by_process(environment: EnvironmentId, process: &str) -> Self {
         let hash = crate::model::cluster::name_hash(process) & u64::from(u32::MAX);
         Self::ByProcess(environment, u32::try_from(hash).unwrap_or_default())

@@ -33,7 +33,7 @@ impl ReleaseVerdict {
         self > Self::Unproven
     }
 
-    /// Whether the release cannot start, fails at least half of its requests, or must not run.
+    /// Whether the release cannot start, fails at least half of its requests, or was rejected by a user.
     pub(crate) fn is_down(self) -> bool {
         self >= Self::Failing { severity: MILLION / 2 }
     }
@@ -71,8 +71,8 @@ pub struct Probation {
     pub cause: Option<Box<Cause>>,
     /// The release whose earlier traffic is the baseline for the failure thresholds.
     pub baseline_release: Option<ReleaseId>,
-    /// Whether the baseline release began to fail when a release command ran. If so, the baseline uses only
-    /// its requests from before the deployment.
+    /// Whether the baseline release began to fail when the deployment's release command ran. If so, the
+    /// baseline includes only the requests from before that deployment.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_baseline_harmed: bool,
     pub traffic: DeploymentTraffic,
@@ -85,8 +85,7 @@ pub struct Probation {
 pub enum TargetChange {
     /// The other release is expected to work better.
     Rollback,
-    /// The planner keeps or returns to a release that has failed, because the release to roll back to is no
-    /// better or does not exist.
+    /// The planner keeps a failed release, or switches back to it, because no better release is available.
     Return,
     /// The current release has been down for a long time, so a release that failed earlier gets another
     /// attempt.
@@ -103,7 +102,7 @@ pub struct ProcessFailures {
     /// Number of exits of instances that had been healthy.
     pub crashes: u32,
     pub last_at: Millis,
-    /// No instance starts before this time.
+    /// End of the restart backoff. No instance of this process and release starts before this time.
     pub retry_at: Millis,
     /// Number of instances on each node that failed before they were healthy.
     pub failed_starts: BTreeMap<NodeId, u32>,

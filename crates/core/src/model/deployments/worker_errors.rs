@@ -10,8 +10,8 @@ use crate::text;
 pub const ERROR_LINE_WINDOW: Millis = 5 * 60_000;
 /// Minimum number of error lines above the baseline that counts as a jump in errors.
 const MIN_LINES: u64 = 10;
-/// Minimum evidence for a conclusive jump in errors. The old worker must have been observed for so long that
-/// it would have logged this many error lines, had it failed as often as the new worker.
+/// A jump in errors is conclusive only if the old worker was observed for long enough. At the new worker's
+/// error rate, the old worker would have logged at least this many error lines in that time.
 const MIN_EXPECTED_LINES: u64 = 3;
 /// Minimum duration that is used to compute a rate, so that a single burst does not give an infinite rate.
 const MIN_DURATION: Millis = 1_000;
@@ -58,7 +58,7 @@ impl ErrorJump {
         })
     }
 
-    /// Returns a sentence that starts in lower case and has no final period.
+    /// Describes the jump in errors, in a sentence that starts in lower case and has no final period.
     #[must_use]
     pub fn describe(&self) -> String {
         let time = |lines: ErrorLines| text::duration(lines.duration.max(MIN_DURATION) / 1_000 * 1_000);

@@ -103,7 +103,7 @@ pub enum EventKind {
     BuildPostponed {
         node: NodeId,
     },
-    /// The image is in the builder's engine, and the builder is storing it.
+    /// The image is in the builder's container engine, and is being copied to the artifact store.
     Storing {
         node: NodeId,
     },

@@ -119,11 +119,11 @@ pub enum Topic {
     WorkerErrors,
     /// A [problem](crate::problems) that has no topic of its own has persisted.
     Problem,
-    /// Like `Problem`, for a warning.
+    /// Like `Problem`, but the problem is only a warning.
     Warning,
     /// A problem that was reported under the topic `Problem` has ended.
     Resolved,
-    /// A preview was removed. Only the project's forge is notified.
+    /// A preview was removed. Only the project's git forge, such as GitHub, is notified.
     PreviewRemoved,
     /// A user requested a test notification.
     Test,

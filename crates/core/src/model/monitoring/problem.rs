@@ -10,7 +10,7 @@ pub struct FailingTask {
     /// Time of the first failure since the last success, on the node's wall clock.
     pub since: Millis,
     pub reason: String,
-    /// Whether the task has only found something that will break later, such as a certificate that expires soon.
+    /// Whether this is only a warning about a future failure, such as a certificate that expires soon.
     pub is_warning: bool,
 }
 

@@ -42,6 +42,7 @@ pub struct WaitRecord {
     pub is_problem: bool,
     /// When `is_problem` last changed.
     pub changed_at: Millis,
-    /// Whether a notification was sent. If so, the record is kept after the wait ends, until the end is reported too.
+    /// Whether a notification about the wait was sent. If so, the record outlives the wait, until a second
+    /// notification has announced that the wait is over.
     pub is_reported: bool,
 }

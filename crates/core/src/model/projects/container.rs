@@ -88,7 +88,8 @@ pub struct BuildOptions {
     /// Whether to check for newer base images.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pull: bool,
-    /// Requests a build with current base images and no cache. A release stores it as `last_rebuild` instead.
+    /// Requests a build with current base images and no cache. A stored release does not have this flag; it
+    /// records the request in `last_rebuild`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rebuild: bool,
     /// The release that was created by the environment's last `--rebuild`, which may be this release. The

@@ -19,7 +19,7 @@ pub struct JobSpec {
     pub command: String,
     pub schedule: CronSchedule,
     pub timeout: Millis,
-    /// The process whose container options and limits the job has.
+    /// The process from which the job inherits its container options and resource limits.
     pub process: String,
     /// Overrides the process's memory limit, in bytes.
     pub memory: Option<u64>,
@@ -41,7 +41,8 @@ pub struct Job {
     pub schedule: Option<CronSchedule>,
     /// No due time up to this wall-clock time will be accepted.
     pub handled_until: Millis,
-    /// The last long span of wall-clock time that the schedule skipped without a run. See [`Self::has_skipped`].
+    /// Start and end, in wall-clock time, of the last long period in which due runs were skipped.
+    /// [`Self::has_skipped`] uses it to detect that a leader's clock was far ahead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_span: Option<(Millis, Millis)>,
     pub paused_by: Option<String>,
@@ -95,7 +96,7 @@ pub enum RunOutcome {
     Unknown,
     /// A user cancelled the run, or it is no longer wanted, for example because the environment was stopped.
     Cancelled,
-    /// The run was still waiting when the next one was due.
+    /// The run had not started yet when the next run was due.
     Missed,
 }
 

@@ -120,7 +120,8 @@ pub struct Repository {
     pub token_expires_at: Option<Millis>,
     /// Open pull requests by number.
     pub pull_requests: BTreeMap<u64, PullRequest>,
-    /// The error, if git cannot list the refs. Before log format 16, it also holds the `problems`.
+    /// The error message, if git cannot list the refs. Before log format 16, this field also holds the errors
+    /// that later formats store in `problems`.
     pub failure: Option<String>,
     /// The parts of the last poll that failed, with their errors. A key is a ref that could not be deployed,
     /// or a description such as `pull requests`.
@@ -138,9 +139,9 @@ impl Repository {
     pub const PULL_REQUEST_PROBLEM: &str = "pull requests";
     /// The key in `problems` while new refs are ignored because there are too many.
     pub const REFS_PROBLEM: &str = "branches and tags";
-    /// The key in `problems` for a failure to report a refused commit to the forge.
+    /// The key in `problems` if Temps refused to deploy a commit and could not post that status to the forge.
     pub const STATUS_PROBLEM: &str = "status of a refused commit";
-    /// The reason for not deploying a ref that has no rule.
+    /// The reason that is recorded when a ref is not deployed because `[push]` maps it to no environment.
     pub const NO_ENVIRONMENT: &str = crate::text::frozen::NO_ENVIRONMENT;
     const MAX_TEXT_CHARS: usize = 500;
 

@@ -175,16 +175,17 @@ pub struct ReleaseCommand {
     /// See [`ContainerOptions::keep_entrypoint`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keep_entrypoint: bool,
-    /// Whether the command first runs against copies of the schemas of the linked databases.
+    /// Whether the release command is rehearsed first, on copies of the schemas of the linked databases.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rehearse: bool,
-    /// How long the command may block other database sessions. [`Self::blocking_limit`] applies the default.
+    /// How long the release command may block other database sessions. If `None`, [`Self::blocking_limit`]
+    /// returns the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_blocking: Option<Millis>,
 }
 
 impl ReleaseCommand {
-    /// Returns how long the command may block other sessions of a managed database. 0 turns the lock guard off.
+    /// Returns how long the release command may block other sessions of a managed database. 0 means no limit.
     #[must_use]
     pub fn blocking_limit(&self) -> Millis {
         self.max_blocking.unwrap_or(2_000)

@@ -53,9 +53,9 @@ pub struct Archive {
     /// The HTTP status of the release's home page, which is requested after the assets are collected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home_status: Option<u16>,
-    /// The HTTP status of the previous release's home page, for comparison with `home_status`. A failing home
-    /// page is only weak evidence, so this is cleared once the release has the verdict `Good` or an operator
-    /// has chosen it.
+    /// The HTTP status of the previous release's home page. If that page worked and `home_status` is a server
+    /// error, this release counts as failing. To turn this check off, the field is cleared once the release
+    /// has the verdict `Good` or an operator has chosen the release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_home_status: Option<u16>,
 }

@@ -153,8 +153,8 @@ pub struct Order {
     pub attempts: u32,
     /// Time of the next attempt, in Unix milliseconds.
     pub retry_at: Millis,
-    /// The earliest time to which a deployment may move `retry_at` in order to retry sooner. This keeps
-    /// retries within the ACME server's rate limits.
+    /// The lower limit for `retry_at`, which a deployment moves to an earlier time to get the certificate
+    /// sooner. The limit keeps retries within the ACME server's rate limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earliest_retry_at: Option<Millis>,
     /// The most recent error message.

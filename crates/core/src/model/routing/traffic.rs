@@ -187,11 +187,12 @@ pub struct ReleaseCounts {
     /// Requests whose client disconnected before the response started. These are recorded in `latency`,
     /// but not in `requests`.
     pub aborted: u64,
-    /// The subset of `aborted` whose client waited so long that the release should have responded.
+    /// The requests in `aborted` whose client waited long enough that the missing response counts as the
+    /// release's fault.
     #[serde(skip_serializing_if = "is_zero")]
     pub unanswered: u64,
-    /// Requests that piled up at an instance which stopped responding long ago. Their eventual outcome is counted
-    /// separately.
+    /// Requests that arrived at an instance after it had been unresponsive for too long. They are counted
+    /// while they still wait, so they may later appear in another counter too.
     #[serde(skip_serializing_if = "is_zero")]
     pub stalled: u64,
     /// Time to first byte, or time until the client disconnected.
@@ -207,7 +208,7 @@ pub struct ReleaseCounts {
     /// WebSockets and event streams that the edge closed because their instance was draining.
     #[serde(skip_serializing_if = "is_zero")]
     pub sockets_closed: u64,
-    /// The subset of these requests that the traffic analysis ignores when it assesses the release.
+    /// The failed or slow requests that the traffic analysis ignores when it assesses the release.
     #[serde(skip_serializing_if = "Excused::is_empty")]
     pub excused: Excused,
 }
@@ -248,8 +249,8 @@ impl ReleaseCounts {
             .without(self.excused.slow)
     }
 
-    /// Returns the number of requests that got no response. It takes the larger count instead of the sum, because a
-    /// stalled request also counts as unanswered once its client leaves.
+    /// Returns the number of requests that got no response. This is the larger of `unanswered` and `stalled`,
+    /// not their sum, because a stalled request also counts as unanswered once its client disconnects.
     pub(crate) fn unanswered_or_stalled(&self) -> u64 {
         self.unanswered.saturating_sub(self.excused.unanswered).max(self.stalled)
     }

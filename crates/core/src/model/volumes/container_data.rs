@@ -36,7 +36,7 @@ impl UnsavedKind {
     }
 }
 
-/// A node's record of a volume with the data of a removed container.
+/// Describes a volume in which a node preserves the data that a removed container wrote outside `[volumes]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptData {
     /// The volume's name in the container engine.
@@ -54,7 +54,7 @@ pub struct KeptData {
     pub run_time: Millis,
     /// When the container was removed, in wall-clock time.
     pub removed_at: Millis,
-    /// When the volume is deleted, on the cluster clock. `None` until the node has read that clock.
+    /// When the volume will be deleted, on the cluster clock. `None` until the node has read that clock.
     pub expires_at: Option<Millis>,
     /// Size of the data. `None` until it is measured.
     pub bytes: Option<u64>,
@@ -80,12 +80,12 @@ pub enum KeptStatus {
     Removed,
 }
 
-/// An extra step in a volume move. It copies the data of a kept volume on the target node into one of the new
-/// volumes.
+/// An extra step in a volume move, which gives an application the data preserved from a removed container.
+/// The target node copies the volume `kept` into one of the application's new volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
     pub kept: VolumeId,
-    /// The key in `[volumes]`.
+    /// The volume that receives the data, identified by its key in `[volumes]`.
     pub name: String,
 }
 

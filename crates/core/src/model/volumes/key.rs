@@ -1,4 +1,5 @@
-//! Tracks which password the backups of volumes use. The password itself is derived from the cluster's seal.
+//! Tracks which password encrypts the backups of volumes. The password itself is derived from the cluster's
+//! encryption key (the seal).
 
 use serde::{Deserialize, Serialize};
 
@@ -6,11 +7,11 @@ use super::volume::BackupPlace;
 use crate::model::id::Millis;
 
 /// Identifies a backup password, which is derived from this ID. The first password has ID 0, and each later
-/// ID is the wall-clock time of its rotation. A counter would go back when the cluster is recovered from an
-/// older backup, and the next rotation would then reuse a password.
+/// ID is the wall-clock time of its rotation. The ID is not a counter, because recovering the cluster from an
+/// older backup would reset a counter, and the next rotation would reuse a password.
 pub type VolumeKeyId = Millis;
 
-/// The last change of the password.
+/// The most recent rotation of the backup password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeKeyRotation {
     pub key: VolumeKeyId,

@@ -33,17 +33,17 @@ impl TaskKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskStage {
-    /// The volumes' node writes a snapshot.
+    /// The node that has the volumes writes a snapshot.
     Saving,
-    /// The target fills new volumes from the snapshot.
+    /// The target node fills new volumes from the snapshot.
     Loading,
-    /// Deployments and jobs finish, and the target fetches the image.
+    /// The task waits for deployments and jobs to finish, and for the target node to fetch the image.
     Waiting,
     /// The instances are drained and stopped.
     Stopping,
-    /// The volumes' node saves what has changed since the first snapshot.
+    /// The node that has the volumes saves the changes since the first snapshot.
     SavingChanges,
-    /// The target applies those changes.
+    /// The target node applies the saved changes to the new volumes.
     LoadingChanges,
     /// The new volumes are the current ones, and the instances start.
     Starting,
@@ -61,10 +61,10 @@ pub struct VolumeTask {
     pub started_at: Millis,
     /// The node that has the volumes when the task has finished.
     pub target: NodeId,
-    /// The location of the repository. A move uses a temporary repository on the target.
+    /// The location of the backup repository. A move uses a temporary repository on the target node.
     pub place: BackupPlace,
-    /// The snapshot to load. A restore without one takes the newest in the repository, which may be newer than the
-    /// state of a restored cluster.
+    /// The snapshot to load. If `None`, a restore loads the newest snapshot in the repository. After a
+    /// cluster recovery, that snapshot may be newer than any that the cluster state lists.
     pub snapshot: Option<Snapshot>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adoption: Option<Adoption>,
@@ -136,7 +136,8 @@ impl TaskFailure {
 /// A [`TaskFailure`] without the details that differ between attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FailureKind<'a> {
-    /// A failure that a node has reported. The log stores it only as text, so `problem` is the text's first clause.
+    /// A failure that a node has reported. The log stores only the error message, so `problem` is the part of
+    /// that message before the first colon.
     Reported {
         problem: &'a str,
     },

@@ -1,4 +1,4 @@
-//! The builds of a node, with their secrets and arguments.
+//! Lists the builds that a node must run, with their secrets and build arguments.
 
 use std::collections::BTreeMap;
 
@@ -53,8 +53,8 @@ fn build_secrets(release: &Release, derived: &Variables) -> Variables {
     options.secrets.iter().filter_map(|name| Some((name.clone(), lookup(name)?))).collect()
 }
 
-/// Returns the release's source, after adding the derived variables for public addresses to its build
-/// arguments.
+/// Returns the release's source with additional build arguments: the derived variables that contain the
+/// environment's public addresses.
 fn with_addresses(site: Site<'_>, release: &Release, derived: &Variables) -> Source {
     let mut source = release.source.clone();
     let Source::Build { options, .. } = &mut source else { return source };

@@ -1,11 +1,12 @@
-//! Adapts an instance's task for a release command that runs under the lock guard or as a rehearsal.
+//! Adapts the task of an instance that runs a release command. The task gets the database login for the lock
+//! guard or the rehearsal. A rehearsal also gets scratch database servers and empty volumes.
 
 use super::InstanceTask;
 use crate::databases::migrations;
 use crate::databases::routing::{self, POOL_PORT, POSTGRES_PORT};
 use crate::model::{ClusterState, Environment, Redacted, Release};
 
-/// The size of the empty directory that a rehearsal has in place of each volume.
+/// Size of the empty tmpfs that replaces each volume while a release command is rehearsed.
 const VOLUME_BYTES: u64 = 256 << 20;
 
 pub(super) fn adapt(
@@ -34,8 +35,8 @@ pub(super) fn adapt(
     task.variables.insert("TEMPS_REHEARSAL".to_owned(), Redacted("1".to_owned()));
 }
 
-/// Replaces the credentials `old` with `new` in every URL, and points those URLs at the direct port, because the pool
-/// does not know the new login.
+/// Replaces the credentials `old` with `new` in every URL in `text`. Also points those URLs at PostgreSQL's
+/// own port, because the connection pool does not know the new login.
 fn with_login(text: &str, old: &str, new: &str) -> String {
     let mut parts = text.split(old);
     let mut result = parts.next().unwrap_or_default().to_owned();

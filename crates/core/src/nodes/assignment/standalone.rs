@@ -1,8 +1,8 @@
 //! Builds the task for a `temps run` command.
 //!
-//! A command of the live release shares the volumes with the instances. A command of any other release only
-//! borrows the volumes: it mounts them while they are unused, and must stop when an instance or a deployment
-//! needs them.
+//! A command that uses the live release shares the volumes with the running instances. A command that uses
+//! any other release only borrows the volumes: it mounts them while they are unused, and must stop when an
+//! instance or a deployment needs them.
 
 use std::fmt;
 
@@ -40,17 +40,17 @@ impl fmt::Display for VolumeUser {
 }
 
 impl InstanceTask {
-    /// Whether this task is a command that only borrows the volumes. It must stop as soon as its environment
-    /// has a [`volume_user`].
+    /// Whether this task is a `temps run` command that mounts the volumes with a release that is not live.
+    /// Such a command must stop as soon as its environment has a [`volume_user`].
     #[must_use]
     pub fn borrows_volumes(&self) -> bool {
         self.instance.id == STANDALONE_INSTANCE && self.instance.deployment.is_some()
     }
 }
 
-/// Builds the task for a command that is configured like an instance of `process`. It uses the release of
-/// `deployment`, or the live release by default. Returns `None` if the environment has no such process, or
-/// while its volumes are being replaced.
+/// Builds the task for a `temps run` command, configured like an instance of `process`. The command uses the
+/// release of `deployment`, or the live release by default. Returns `None` if that release has no such
+/// process, or while the environment's volumes are being replaced.
 #[must_use]
 pub fn standalone_task(
     state: &ClusterState,
@@ -99,8 +99,8 @@ pub fn standalone_task(
     Some(StandaloneTask { task, notes })
 }
 
-/// Returns the current user of the environment's volumes. While there is one, a command of a non-live release
-/// cannot mount the volumes.
+/// Returns the deployment, release or instance that uses the environment's volumes. While they are in use,
+/// `temps run` can mount them only with the live release.
 #[must_use]
 pub fn volume_user(state: &ClusterState, environment: EnvironmentId) -> Option<VolumeUser> {
     let has_volumes = |id: ReleaseId| state.releases.get(&id).is_some_and(|r| !r.spec.volumes.is_empty());
@@ -131,8 +131,8 @@ fn volume_obstacle(state: &ClusterState, environment: &Environment, node: NodeId
     })
 }
 
-/// Returns the release's links that the edges do not route to the intended project. All releases of an environment
-/// share one set of host names, so another release may have taken the name.
+/// Returns the host names of the release's links that no longer lead to the linked project. This happens when
+/// a later release changes a link, because all releases of an environment share one set of host names.
 fn lost_links<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,

@@ -39,8 +39,8 @@ fn is_unused(view: DatabaseView<'_>, pool: DatabasePart, clients: &[&Instance]) 
 /// Starts the successor of an outdated pool, and retires the old pool once the successor is ready. The
 /// successor's first report shows that it is ready, because a pool reports only once it accepts connections.
 fn replace(view: DatabaseView<'_>) -> Option<DatabaseStep> {
-    // Do not replace pools during a switchover, because a pool that is starting would delay pausing the
-    // clients.
+    // Do not replace pools during a switchover. The switchover has to pause the clients of every pool, and a
+    // pool that is still starting would delay it.
     view.pool_replacements().filter(|_| view.database.switch.is_none()).find_map(|(pool, successor)| {
         if view.environment(successor).is_none() {
             return Some(run(successor));

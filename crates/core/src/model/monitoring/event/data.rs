@@ -1,4 +1,4 @@
-//! Events about data outside `[volumes]`.
+//! Events about data that containers write outside the paths in `[volumes]`.
 
 use serde::{Deserialize, Serialize};
 

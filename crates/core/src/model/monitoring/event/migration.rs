@@ -1,4 +1,5 @@
-//! Events about the checks around a release command.
+//! Events about the safety checks for a release command: its rehearsal on a copy of the database schema, and
+//! the lock guard, which limits how long it may block other database sessions.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +14,8 @@ pub enum MigrationEvent {
         gaps: Vec<String>,
     },
     NotRehearsed {
-        /// Whether a managed database is linked. If so, the rehearsal was skipped because the environment has no live
-        /// release.
+        /// Identifies why the rehearsal was skipped. If true, the environment has no live release to check.
+        /// If false, no managed database is linked to the environment.
         has_database: bool,
     },
     NotGuarded {

@@ -28,8 +28,8 @@ pub struct EventProperties<'a> {
 pub enum EventSubject<'a> {
     /// Shown in the instance's history.
     Instance(InstanceId, NodeId),
-    /// Shown in the history of each of these nodes. If the event is also copied to a deployment's timeline,
-    /// the copy sends no second notification.
+    /// Shown in the history of each of these nodes. The event may also be copied to a deployment's timeline,
+    /// but that does not send a second notification.
     Nodes(&'a [NodeId]),
     /// A step of a deployment that may explain a change in traffic. Marked in the charts of metrics.
     Rollout,

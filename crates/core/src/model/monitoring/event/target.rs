@@ -7,21 +7,22 @@ use crate::model::{Cause, ErrorJump, NodeId, ReleaseId, TargetChange};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum TargetEvent {
-    /// The planner has switched releases, because the current release failed while it was not being deployed.
+    /// The planner has switched releases, because the current release failed after its deployment had ended.
     TargetChanged {
         from: ReleaseId,
         to: ReleaseId,
         change: TargetChange,
         cause: Cause,
     },
-    /// A deployment's release stays although it failed, because no other release is better or the operator has turned
-    /// off rollback.
+    /// A failed release is not rolled back. Either no other release is better, or it was deployed without
+    /// automatic rollback (`no_rollback`).
     ReleaseKept {
         release: ReleaseId,
         #[serde(default, skip_serializing_if = "crate::model::is_default")]
         no_rollback: bool,
     },
-    /// An operator has ended a watch period or a probation.
+    /// An operator has accepted a release before the end of its watch period or probation, so the release
+    /// will not be rolled back automatically.
     ReleasePromoted {
         release: ReleaseId,
         actor: String,
@@ -30,7 +31,8 @@ pub enum TargetEvent {
     ValuesRestored {
         names: Vec<String>,
     },
-    /// A rollback runs `release`, a copy of `original` with the current values of these database URLs and secrets.
+    /// A rollback runs `release` instead of `original`. It is a copy of `original` in which the database URLs
+    /// and secrets in `names` have their current values.
     LinksKept {
         original: ReleaseId,
         release: ReleaseId,

@@ -9,7 +9,8 @@ impl Repository {
     /// Maximum number of branches and tags in a repository. Above this limit, new ones are ignored.
     pub const MAX_LISTED_REFS: usize = 100_000;
 
-    /// Returns the fingerprint of a ref's name or a commit's hash. It has 48 bits, which JSON represents exactly.
+    /// Returns the fingerprint of a ref's name or a commit's hash. It has only 48 bits, so that a JSON number
+    /// can hold it without rounding.
     #[must_use]
     pub fn fingerprint(text: &str) -> u64 {
         Sha256::digest(text).iter().take(6).fold(0, |number, byte| (number << 8) | u64::from(*byte))
@@ -27,8 +28,8 @@ impl Repository {
         }
     }
 
-    /// Returns whether the repository's refs have never been listed. The first listing is special, because
-    /// its refs existed before the repository was connected.
+    /// Returns whether the repository's refs have never been listed. The first listing deploys only the
+    /// default branch, because the refs that it finds existed before the repository was connected.
     #[must_use]
     pub fn awaits_first_listing(&self) -> bool {
         !self.refs_listed && (self.previous_url.is_some() || self.processed_commits.is_empty())
