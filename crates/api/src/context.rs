@@ -31,7 +31,8 @@ use crate::result::ApiResult;
 /// How long a best-effort read waits for the quorum before falling back to local state.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a status request waits for the first report of a node that has just started.
+/// After this node's server starts, how long a status request waits for the node to report the state of its
+/// instances for the first time.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 tokio::task_local! {

@@ -1,4 +1,5 @@
-//! Transfers a bundle as a delta against an earlier bundle of its project, the base.
+//! Transfers a bundle as a delta: its differences from an earlier bundle of the same project. That earlier
+//! bundle is called the base.
 //!
 //! Nodes store only whole bundles. A delta is an optimisation: after any failure, the whole bundle is sent.
 
@@ -38,7 +39,7 @@ const PART_BYTES: usize = 64 << 10;
 #[derive(Clone)]
 pub(crate) struct Delta {
     bundle: Artifact,
-    /// The digest of the base.
+    /// The digest of the earlier bundle to which this delta is applied.
     pub(crate) base: String,
     file: Arc<File>,
 }
@@ -109,7 +110,8 @@ impl Delta {
     }
 }
 
-/// Lists the chunks of a bundle on this node.
+/// Returns the chunk index of a bundle that this node stores. The sender of a delta uses the index to leave
+/// out the chunks that this node already has.
 pub(crate) async fn index(artifacts: &Arc<dyn Artifacts>, digest: String) -> ApiResult<BundleBase> {
     limits::check_digest_format(&digest)?;
     run_task(artifacts, move |artifacts| {
@@ -118,7 +120,7 @@ pub(crate) async fn index(artifacts: &Arc<dyn Artifacts>, digest: String) -> Api
     .await
 }
 
-/// Returns the bundles of a project's releases that are large enough to be a base, newest first.
+/// Returns the bundles of a project's releases that are large enough to be the base of a delta, newest first.
 fn possible_bases(state: &ClusterState, project: ProjectId) -> Vec<&Artifact> {
     let environments = state.environments_of(project);
     let mut releases: Vec<_> =

@@ -20,8 +20,8 @@ pub(crate) struct Observed {
 impl Observed {
     /// Reads the latest available state. Works without a quorum.
     pub(crate) async fn read(context: &ApiContext) -> Self {
-        // Read `has_reported` before the state. In this order, a true value guarantees that the state
-        // includes this node's first report.
+        // Read `has_reported` before the state. If it is true, the state that is read afterwards is then
+        // certain to include this node's first report on its instances.
         let has_reported = *context.has_reported.borrow();
         let snapshot = context.read_best_effort().await;
         let freshness = match (snapshot.is_fresh, has_reported) {
@@ -32,7 +32,8 @@ impl Observed {
         Self { clocks: clocks(context.ledger.now().max(snapshot.state.clock)), snapshot, freshness }
     }
 
-    /// Returns the problems of the whole cluster that `caller` may see.
+    /// Returns the problems of the whole cluster that `caller` may see. Omits those of a database's
+    /// individual containers, because their effect is reported as a problem of the database itself.
     pub(crate) fn all_problems(&self, caller: &Caller) -> Vec<Problem> {
         self.problems(caller, &|owner| !matches!(owner, Owner::DatabasePart(_)))
     }

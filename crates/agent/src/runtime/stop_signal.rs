@@ -1,7 +1,8 @@
-//! Delivers the stop signal to an instance's program, bypassing wrappers such as shells and package managers.
-//! Both runtimes use this.
+//! Delivers the stop signal to an instance's programs: the application's main processes. It bypasses the
+//! wrappers that started them, such as shells and package managers. Both the Docker runtime and the process
+//! runtime use this module.
 //!
-//! A wrapper must not get the signal, because it would exit at once and so stop the container. The program's
+//! A wrapper must not get the signal, because it would exit at once and so stop the container. A program's
 //! children must not get it either, because programs such as Celery wait for their workers to finish the
 //! current jobs. The wrappers are suspended until the programs have exited, so that a wrapper cannot start
 //! another command.
@@ -16,8 +17,8 @@ use crate::host::proc::{self, Process, Stat};
 
 const INITS: [&str; 6] = ["catatonit", "docker-init", "dumb-init", "podman-init", "tini", "tini-static"];
 const SHELLS: [&str; 7] = ["ash", "bash", "busybox", "dash", "ksh", "sh", "zsh"];
-/// Package managers, which count as wrappers. They forward the signal only to the shell that runs their
-/// script, so it would not reach the program.
+/// Package managers, which the stop signal must bypass. They forward the signal only to the shell that runs
+/// their script, so it would not reach the application.
 const PACKAGE_MANAGERS: [&str; 5] = ["corepack", "npm", "npx", "pnpm", "yarn"];
 /// Maximum number of processes to examine, in case an instance forks without end.
 const MAX_PROCESSES: usize = 4_096;
@@ -29,7 +30,7 @@ pub(super) trait ProcessTree: Sync {
     /// Returns the live processes with the root first, or `None` if they cannot be read now.
     fn list(&self) -> impl Future<Output = Option<Vec<ProcessInfo>>> + Send;
 
-    /// Sends signals in order. Returns whether any was delivered, not counting SIGSTOP.
+    /// Sends each signal to its PID, in order. Returns whether any signal other than SIGSTOP was delivered.
     fn signal(&self, signals: &[(Signal, i32)]) -> impl Future<Output = bool> + Send;
 }
 
@@ -74,14 +75,16 @@ impl ProcessInfo {
     }
 
     fn handles(&self, signal: Signal) -> bool {
-        // A blocked signal counts as handled, because some programs read it synchronously. Shells are the
-        // exception: they block signals only while they fork.
+        // Count a blocked signal as handled, because some programs block it in order to read it with
+        // `sigwait` or `signalfd`. This does not apply to shells, which block signals only briefly while they
+        // fork.
         let blocked = if self.is_one_of(&SHELLS) { 0 } else { self.stat.blocked_signals };
         (self.stat.caught_signals | blocked) & (1 << (signal as i32 - 1)) != 0
     }
 }
 
-/// The programs that handle the stop signal, and the wrappers above them.
+/// The PIDs involved in stopping an instance: the programs that handle the stop signal, and the wrappers
+/// (shells and package managers) that started them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Recipients {
     programs: Vec<i32>,
@@ -117,8 +120,8 @@ impl Recipients {
         None
     }
 
-    /// Returns the recipients of a signal that was already sent, for example before the server restarted.
-    /// They are recognized by their suspended wrappers.
+    /// Returns the processes that an earlier stop attempt has already signalled, for example before the
+    /// server restarted. They are recognized as the children of wrappers that are still suspended.
     pub(super) fn find_signalled(processes: &[ProcessInfo]) -> Option<Self> {
         let wrappers: Vec<_> =
             processes.iter().filter(|p| p.stat.is_suspended && p.is_wrapper()).map(|p| p.pid).collect();
@@ -168,8 +171,8 @@ impl Recipients {
     }
 }
 
-/// Sends the stop signal to the programs of a local instance. After they have exited, sends it to the rest of
-/// the instance's process group.
+/// Sends the stop signal to the programs of an instance that runs without a container. After they have
+/// exited, sends it to the rest of the instance's process group.
 pub(super) async fn stop_local(root: Process, signal: Signal, deadline: Instant) {
     let processes = root.list().await.unwrap_or_default();
     let recipients = match (Recipients::find_signalled(&processes), Recipients::find(&processes, signal)) {

@@ -35,8 +35,8 @@ pub trait Fetch: Send + Sync + 'static {
     /// Fails if no node is reachable or none has the file.
     async fn fetch(&self, from: &[NodeId], digest: &str, offset: u64) -> io::Result<ByteStream>;
 
-    /// Rebuilds a bundle by applying a delta from one of the nodes in `from` to an earlier local bundle.
-    /// Returns `None` if the whole bundle must be fetched.
+    /// Reconstructs a bundle without downloading all of it: fetches a delta from one of the nodes in `from`,
+    /// and applies it to an earlier bundle on this node. Returns `None` if the whole bundle must be fetched.
     async fn rebuild(&self, _from: &[NodeId], _bundle: &Artifact) -> Option<ByteStream> {
         None
     }

@@ -18,10 +18,10 @@ const MAX_REQUESTS_PER_ADDRESS: usize = 16;
 const MAX_REQUESTS: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The status and the message for a request that exceeded a limit.
+/// The HTTP status and error message with which to reject a request that exceeded a limit.
 pub(super) type Excess = (StatusCode, String);
 
-/// The limits of one kind of anonymous request.
+/// The limits on body size and concurrency for one kind of anonymous request: webhooks, sign-ins or joins.
 pub(super) struct AnonymousLimits {
     max_body_bytes: usize,
     slots: Slots,

@@ -1,7 +1,8 @@
 //! Checks the credentials of every request on the API port before its body is read.
 //!
-//! Without a node certificate, a token or a session, a body reaches only the routes of [`super::anonymous`].
-//! Handlers must still authenticate and authorize, because this check may use stale state and ignores roles.
+//! A request body is accepted only with a node certificate, a token or a session. The exceptions are
+//! webhooks, sign-ins and joins, which [`super::anonymous`] limits. Handlers must still authenticate and
+//! authorize, because this check may use stale state and ignores roles.
 
 use std::sync::Arc;
 
@@ -26,8 +27,8 @@ use crate::http::problem::{HttpError, http_status};
 use crate::http::{git, hooks};
 use crate::result::ApiResult;
 
-/// Body limit for sign-ins and joins. A sign-in form has a few hundred bytes plus its return URL, and a join
-/// request about a thousand.
+/// Maximum body size for sign-ins and joins. This is ample: a sign-in form has a few hundred bytes plus its
+/// return URL, and a join request has about 1 KB.
 const MAX_SMALL_BODY_BYTES: usize = 32 << 10;
 /// Limits the URL length for anonymous clients. This also bounds the response size, because pages and
 /// redirects repeat the URL.
@@ -61,7 +62,7 @@ struct Gate {
     lookups: Slots,
 }
 
-/// The credentials that a route requires from clients that are not nodes.
+/// The credentials that a route requires. A client with a node certificate is exempt from all of these.
 enum Requirement<'a> {
     Nothing,
     InBody(&'a AnonymousLimits),
@@ -133,8 +134,8 @@ impl Gate {
             "sign-in" | "code" | "second-factor" | "health" | "static" => Requirement::Nothing,
             "api" if !path.starts_with("/api/v1/") => Requirement::Nothing,
             "api" | "metrics" | "temps.v1.Temps" => Requirement::Token(bearer_token),
-            // Let Git's first request, which has no password, reach the route. The route can then reject an
-            // attempt to clone before Git asks the user for a password.
+            // Let Git's first request, which has no password, reach the handler. Cloning is not supported,
+            // and the handler can then say so before Git asks the user for a password.
             "git" if !head.headers.contains_key(AUTHORIZATION) => Requirement::Nothing,
             "git" => Requirement::Token(git_token),
             "temps.v1.Peer" => Requirement::Certificate,

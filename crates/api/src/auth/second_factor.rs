@@ -23,7 +23,8 @@ const KEY_PURPOSE: &str = "the key of a second factor";
 const CHALLENGE_PURPOSE: &str = "an unfinished sign-in";
 /// How long a challenge is valid. It leaves enough time to install an authenticator app.
 const CHALLENGE_TTL: Millis = 15 * 60 * 1_000;
-/// Use 6 digits, 30-second steps and SHA-1, because no other combination works in all authenticator apps.
+/// The number of digits in a TOTP code. Codes use 6 digits, 30-second steps and SHA-1, because no other
+/// combination works in all authenticator apps.
 const DIGITS: usize = 6;
 const STEP_SECONDS: u64 = 30;
 
@@ -85,7 +86,8 @@ impl Challenge {
             .then_some(user)
     }
 
-    /// Returns a new session if `code` is correct.
+    /// Completes the sign-in and returns the new session's secret, if the TOTP `code` is correct. If the user
+    /// is setting up an authenticator app, also stores the new key.
     pub(crate) async fn answer(
         &self,
         context: &ApiContext,
@@ -150,7 +152,8 @@ fn generator(key: &str) -> ApiResult<TOTP> {
     TOTP::new(Algorithm::SHA1, DIGITS, 0, STEP_SECONDS, key, None, String::new()).map_err(internal_error)
 }
 
-/// Returns an error that includes the node's time, because a wrong clock makes every code wrong.
+/// Returns the error for a wrong TOTP code. It includes this node's time, so that the user can spot a wrong
+/// clock, which would make every code fail.
 fn wrong_code_error(problem: &str) -> Status {
     let time = jiff::Timestamp::now().strftime("%F %T UTC");
     Status::unauthenticated(format!(

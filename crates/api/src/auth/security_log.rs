@@ -1,6 +1,7 @@
 //! Writes audit entries and refused requests to the server's log.
 //!
-//! Anybody can cause a refusal, so refusals are logged at a limited rate and never enter the replicated log.
+//! Refusals are logged at a limited rate, and are never written to the replicated log. Anybody can cause a
+//! refusal, so an attacker could otherwise flood both logs.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -85,7 +86,8 @@ impl RefusalLog {
 }
 
 impl Tally {
-    /// Counts a refusal. If it should be logged, returns how many were suppressed before it.
+    /// Counts a refusal. Returns `None` if the rate limit suppresses its log line. If the line should be
+    /// logged, returns the number of refusals suppressed since the previous line.
     fn count(&mut self, name: Option<&str>, address: Option<IpAddr>) -> Option<u64> {
         self.total += 1;
         if self.window_start.is_none_or(|start| start.elapsed() >= WINDOW) {

@@ -26,7 +26,8 @@ const MAX_PASSWORD_BYTES: usize = 256;
 /// Minimum interval between session renewals. Each renewal writes an entry to the replicated log.
 const RENEW_INTERVAL: Millis = temps_core::model::SESSION_IDLE_TIMEOUT / 12;
 
-/// The result of a correct password or one-time code.
+/// The next step after a correct password or one-time code: either the user is signed in with a new session,
+/// or must first enter a code from an authenticator app.
 #[derive(Debug)]
 pub(crate) enum SignInStep {
     Session(SessionSecret),
@@ -54,7 +55,8 @@ pub(crate) async fn sign_in(
     if user.second_factor.is_some() {
         return Ok(SignInStep::Challenge(Challenge::for_sign_in(context, &user)));
     }
-    // Do not offer enrolment here, because the password alone would then give access to the account.
+    // Do not offer to set up a second factor here. Anyone who knew only the password could then register
+    // their own authenticator app and take over the account.
     if context.ledger.state().people.requires_second_factor {
         return Err(Status::permission_denied(
             "this cluster requires a second factor, and you have none; use your one-time code again, or ask an admin to reset your password",
@@ -65,8 +67,9 @@ pub(crate) async fn sign_in(
 
 /// Returns the user with this name and password.
 ///
-/// Releases `slot` as soon as the rate limiter has counted the attempt. A request that kept its slot could be
-/// cancelled in favour of a newer request, and its attempt would then count as a wrong password.
+/// `slot` is the request's share of the concurrency limit for anonymous requests. It is released as soon as
+/// the rate limiter has counted the attempt. A request that still held its slot could be cancelled in favour
+/// of a newer request, and its attempt would then count as a wrong password.
 pub(crate) async fn verify_password(
     context: &ApiContext,
     name: &str,
@@ -184,8 +187,9 @@ fn parse_code(context: &ApiContext, code: &str) -> ApiResult<CodeSecret> {
     }
 }
 
-/// Returns the user that a one-time code belongs to, or `None` for the setup code. Rejects an unknown or
-/// expired code before any password is hashed or anything is written to the log.
+/// Returns the user that a one-time code belongs to, or `None` for the cluster's setup code, which creates an
+/// admin. Fails for an unknown or expired code, so that such a request never causes password hashing or a
+/// write to the replicated log.
 fn code_owner<'a>(state: &'a ClusterState, hash: &str, now: Millis) -> ApiResult<Option<&'a User>> {
     let owner = state.people.find_by_code(hash);
     let code = owner.map_or(&state.people.setup_code, |user| &user.code);

@@ -130,8 +130,8 @@ impl DeploymentPage {
         }
     }
 
-    /// Describes the alternative to the environment's default handling of rotated secrets in a rollback. The
-    /// two choices are to keep the new values or to restore the earlier ones.
+    /// Describes the non-default way to handle rotated secrets in a rollback. If the environment keeps the
+    /// new values by default, this is "restoring the earlier NAMES". If not, it is "keeping the new NAMES".
     fn other_secrets_choice(&self) -> String {
         let verb = if self.detail.keeps_secrets { "restoring the earlier" } else { "keeping the new" };
         format!("{verb} {}", self.detail.rotated_secrets.join(", "))

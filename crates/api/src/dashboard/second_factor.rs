@@ -33,7 +33,8 @@ struct AccountPage<'a> {
 #[template(path = "second_factor.html")]
 struct ChallengePage<'a> {
     challenge: String,
-    /// The key to set up, and its QR code as an SVG file in Base64.
+    /// If the user is setting up an authenticator app: the new TOTP key, and its QR code as a Base64-encoded
+    /// SVG.
     enrolment: Option<(&'a str, String)>,
     next: &'a str,
     error: &'a str,
@@ -43,8 +44,8 @@ pub(super) async fn account_page(session: Session) -> PageResult {
     render_account(&session, "").await
 }
 
-/// Begins the setup of an authenticator app. It requires the full credentials again, so that a stolen session
-/// cannot take over the account.
+/// Begins the setup of an authenticator app. Asks again for the password and for a code from the current app,
+/// if there is one, so that a stolen session cannot take over the account.
 pub(super) async fn begin_enrolment(State(context): State<ApiContext>, form: PostedForm) -> PageResult {
     let PostedForm { session, fields } = form;
     let (name, address) = (session.caller.name(), session.caller.client_ip);

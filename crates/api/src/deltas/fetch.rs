@@ -67,7 +67,8 @@ pub(crate) fn serve(
     Ok(parts.map_ok(|data| ArtifactChunk { data, ..ArtifactChunk::default() }).boxed())
 }
 
-/// Returns the parts of the requested delta. Stops early if `progress_tx` is closed.
+/// Encodes the requested delta, and returns it as a stream of bytes. While encoding, signals progress on
+/// `progress_tx` at regular intervals, and stops with an error if that channel is closed.
 async fn encode(
     artifacts: Arc<dyn Artifacts>,
     request: FetchDeltaRequest,

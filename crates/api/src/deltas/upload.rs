@@ -1,7 +1,9 @@
-//! Handles uploads of deltas. A node that lacks the base relays the upload to a node that has it.
+//! Handles the upload of a bundle as a delta against an earlier bundle (the base). A node that lacks the base
+//! relays the upload to a node that has it.
 //!
-//! Deltas reveal nothing about other projects. A delta can refer only to its base, which must be a bundle that the
-//! caller may deploy. No request names a chunk, and no response depends on what other projects have stored.
+//! Deltas reveal nothing about other projects. A delta can refer only to its base, which must be a bundle
+//! that the caller may deploy. A client cannot ask whether a given chunk is stored, and no response depends
+//! on what other projects have stored.
 
 use std::time::Duration;
 
@@ -22,10 +24,12 @@ use crate::limits;
 use crate::refusal::store_status;
 use crate::result::{ApiResult, ApiStream};
 
-/// How long a client waits for the index of a base, and the extra time allowed per megabyte.
+/// Timeout for building the chunk index of a base bundle. `INDEX_TIMEOUT_PER_MB` is added for each megabyte
+/// of the bundle.
 const INDEX_TIMEOUT: Duration = Duration::from_secs(10);
 const INDEX_TIMEOUT_PER_MB: Duration = Duration::from_millis(100);
-/// The error for a missing base. A base that the caller may not use gets the same error, which hides whether it exists.
+/// The error message for a base bundle that is not stored. It is also used if the caller lacks access to the
+/// base, so that the caller cannot find out whether that bundle exists.
 const MISSING_BASE: &str = "the base of the delta is not stored in the cluster";
 
 pub(crate) async fn get_bundle_base(
@@ -110,8 +114,8 @@ async fn store(context: &ApiContext, delta: &Delta, uploader: Option<&str>) -> A
     Ok(PutBundleResponse { nodes })
 }
 
-/// Chooses a node that stores the base bundle `digest`. The choice is deterministic, so that the delta goes
-/// to the same node that has just read the base to build its index.
+/// Chooses a node that stores the base bundle `digest`. The choice is deterministic, so that a client's two
+/// requests reach the same node: first the request for the base's chunk index, then the upload of the delta.
 fn holder<'a>(context: &ApiContext, state: &'a ClusterState, digest: &str) -> Option<&'a Node> {
     let nodes = context.live_peers(state).filter(|node| node.artifacts.contains(digest));
     nodes.min_by_key(|node| (node.unreachable, node.cordoned))

@@ -28,8 +28,9 @@ pub(crate) async fn set_recovery_key(
     let SetRecoveryKeyRequest { recipient, verifier } = request;
     limits::check_text_length("the recovery key", &recipient)?;
     limits::check_text_length("the verifier", &verifier)?;
-    // Reject the same key with a different verifier, because applying the command would silently keep the old
-    // verifier. One of the two verifiers is wrong, and the server cannot tell which without the secret key.
+    // Reject a recovery key that is already set with a different verifier (the public key for its
+    // signatures). Accepting the request would silently keep the old verifier. One of the two is wrong, and
+    // the server cannot tell which without the private key.
     let state = context.read_fresh().await?;
     let same_key = state.recovery_key.as_ref().filter(|key| key.recipient == recipient);
     if same_key.is_some_and(|key| !key.verifier.eq_ignore_ascii_case(&verifier)) {

@@ -160,8 +160,8 @@ pub(crate) async fn unlink(
 /// Whether an application is still switching from this database to another: its secret has the new URL, but
 /// running instances still use this database's URL.
 ///
-/// Returns false if the secret still has this database's URL. A user who unlinks in that state wants to
-/// disconnect the application.
+/// Returns false if the secret still has this database's URL. No switch has begun in that case, so a user who
+/// unlinks the database means to disconnect the application.
 fn has_unfinished_move(state: &ClusterState, database: &str, project: &str, environment: &str) -> bool {
     let Some((view, environment)) =
         databases::find(state, database).zip(state.environment(project, environment))
@@ -210,7 +210,8 @@ pub(crate) async fn remove(
     propose(context, &caller, request.database, DatabaseRequest::Remove).await
 }
 
-/// Returns the command that runs the `database_operation` of `start` in the primary's container.
+/// Translates a request for a database operation, such as `export`, into the command that performs it in the
+/// container of the database's primary.
 pub(super) fn operation_command(state: &ClusterState, start: &StartCommand) -> ApiResult<StartCommand> {
     let name = &start.project;
     let operation = start.database_operation.as_str();
@@ -250,8 +251,8 @@ fn find<'a>(state: &'a ClusterState, name: &str) -> ApiResult<DatabaseView<'a>> 
     databases::find(state, name).ok_or_else(|| Status::not_found(format!("there is no database {name:?}")))
 }
 
-/// Returns the database's engine. For an unknown database, returns the default engine and leaves it to
-/// `apply` to report the error.
+/// Returns the database's engine. For an unknown database, returns the default engine. The state machine
+/// reports the missing database later, when it applies the command.
 async fn engine_of(context: &ApiContext, name: &str) -> ApiResult<DatabaseEngine> {
     let state = context.read_fresh().await?;
     Ok(databases::find(&state, name).map(|view| view.database.settings.engine).unwrap_or_default())
@@ -330,8 +331,9 @@ fn to_changes(options: DatabaseOptions) -> ApiResult<DatabaseChanges> {
     })
 }
 
-/// Converts a link from a request. The caller needs a role in the application's project too, because a link sets one
-/// of its secrets.
+/// Converts a requested link between a database and an application into a `NewLink`, filling in defaults. The
+/// caller must also be a deployer in the application's project, because linking sets one of the application's
+/// secrets.
 fn to_link(
     context: &ApiContext,
     caller: &Caller,

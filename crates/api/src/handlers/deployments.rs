@@ -94,7 +94,8 @@ pub(crate) async fn get_deployment(
     })
 }
 
-/// Returns the URL that an instance's health check requests, without its query, or `None` if it serves no HTTP.
+/// Returns the URL that an instance's health check requests, without the query string. Returns `None` if the
+/// instance does not serve HTTP.
 fn check_url(state: &ClusterState, instance: &Instance) -> Option<String> {
     let spec = &state.releases.get(&instance.release)?.spec;
     spec.processes.get(&instance.process).filter(|process| process.http)?;

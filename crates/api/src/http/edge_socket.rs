@@ -14,8 +14,9 @@ use tracing::warn;
 use super::hooks;
 use crate::context::ApiContext;
 
-/// Limits concurrent webhook requests, since their signatures have not been verified yet. Further connections
-/// wait in the listen backlog. The edge closes every connection after a few seconds.
+/// Maximum number of concurrent webhook connections. The limit is needed because anyone can send a webhook,
+/// and its signature is verified only later. Further connections wait in the listen backlog. They do not wait
+/// long, because the edge closes every connection after a few seconds.
 const MAX_CONNECTIONS: usize = 32;
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -37,8 +37,9 @@ impl Join for ApiContext {
         check_field_lengths(&request)?;
         let fingerprint =
             csr_fingerprint(&request.csr).map_err(|e| Status::invalid_argument(e.to_string()))?;
-        // Exempt this request from the limits for anonymous requests. The rest of the join may take longer
-        // than their timeout, and must not be cancelled to admit another client's request.
+        // Exempt this request from the limits for anonymous requests, now that its join token is verified.
+        // The rest of the join may outlast the timeout for such requests, and must not be cancelled to admit
+        // another client's request.
         if let Some(slot) = extensions.get::<Arc<Slot>>() {
             slot.release();
         }
@@ -70,8 +71,8 @@ impl Join for ApiContext {
 }
 
 impl ApiContext {
-    /// Checks the join token before anything is written to the log, and returns its hash. A machine that is
-    /// already registered may repeat its join with a used or expired token.
+    /// Verifies the join token and returns its hash, so that an invalid request writes nothing to the
+    /// replicated log. A machine that is already registered may repeat its join with a used or expired token.
     async fn check_join_token(&self, request: &JoinRequest) -> ApiResult<String> {
         let token: JoinToken =
             request.token.parse().map_err(|e| Status::permission_denied(format!("{e}")))?;

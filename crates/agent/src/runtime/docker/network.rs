@@ -34,8 +34,8 @@ use crate::runtime::{InstanceJob, StartError};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NetworkOptions {
     pub address_range: Option<AddressRange>,
-    /// Whether to enable IPv6 on new networks where that is safe. `None` enables it, except for environments
-    /// that were created before version 0.16.
+    /// Whether to enable IPv6 on new networks, provided that the machine supports it safely. If `None`, IPv6
+    /// is enabled only for environments that were created with Temps 0.16 or later.
     pub ipv6: Option<bool>,
 }
 
@@ -56,7 +56,8 @@ pub(super) struct SharedNetwork {
 }
 
 impl SharedNetwork {
-    /// Returns the files to copy into a container in this network.
+    /// Returns the files to copy into a container in this network: the instance's extra files and, if Temps
+    /// has enabled IPv6, a resolver configuration that prefers IPv4.
     pub(super) fn injected_files(&self, task: &InstanceTask) -> InjectedFiles {
         let mut files = task.extra_files.clone();
         let (path, content) = ipv6::RESOLVER_FILE;
@@ -111,7 +112,7 @@ pub(super) async fn list_all(engine: &Engine) -> Result<Vec<Network>, EngineErro
     engine.call(QUICK_TIMEOUT, |docker| async move { docker.list_networks(None).await }).await
 }
 
-/// Returns the network that builds use.
+/// Returns the engine's default `bridge` network, which image builds use.
 pub(super) fn default_bridge(networks: &[Network]) -> Option<&Network> {
     networks.iter().find(|network| network.name.as_deref() == Some("bridge"))
 }
@@ -211,7 +212,8 @@ pub(super) async fn remove_if_unused(runtime: &DockerRuntime, names: EnvNames<'_
     if unused_name_containers(engine, owner, names).await.is_none() {
         return;
     }
-    // If the lock is held for a container start, keep the network. The periodic sweep checks it again.
+    // Keep the network for now if a starting container holds the lock for too long. The periodic cleanup
+    // removes the network later if it is still unused.
     let Ok(_guard) = tokio::time::timeout(QUICK_TIMEOUT, runtime.network_use_lock.write()).await else {
         return;
     };

@@ -41,7 +41,8 @@ pub(super) async fn launch(
     runtime.environments.lock().insert(dir.id, launch.environment.clone());
     let mut supervisor = spawn_supervisor(runtime, dir, acquire_lock(dir).await?)?;
     // Give the supervisor the application's OOM priority first, so that the application inherits it. After
-    // the launch, make the supervisor essential, because it must outlive the application to record its exit.
+    // the launch, switch the supervisor to `Essential`, which the kernel kills last. The supervisor must
+    // outlive the application to record its exit.
     set_priority(&supervisor, Priority::of(task));
     let send_result = send_launch_request(&mut supervisor, &launch).await;
     set_priority(&supervisor, Priority::Essential);

@@ -32,8 +32,9 @@ pub(crate) async fn list_audit(
             && entry.wall_time >= since_ms
             && before.is_none_or(|before| entry.index < before)
     };
-    // When paging with `after`, omit `audit.older` unless the client asked for it. Clients verify these pages
-    // as one hash chain, which must have no gaps.
+    // When paging with `after`, omit the entries in `audit.older` unless the request sets `older`. Only some
+    // old entries are retained there, so they have gaps, and a client that verifies the pages as one hash
+    // chain would fail.
     let older_entries = (older || after.is_none()).then(|| audit.older.values()).into_iter().flatten();
     let newest_entries = (!older).then(|| audit.entries.values()).into_iter().flatten();
     let matching_entries = older_entries

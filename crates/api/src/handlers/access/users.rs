@@ -70,7 +70,8 @@ fn token_views(state: &ClusterState, now: Millis) -> Vec<proto::Token> {
     tokens.collect()
 }
 
-/// Returns the valid tokens that `person` created, and those whose creator is unknown.
+/// Builds the response to the removal of a user. It lists the unexpired tokens that `person` created, and
+/// separately those whose creator is unknown.
 pub(crate) fn tokens_left_by(person: &str, tokens: &[proto::Token]) -> RemovePersonResponse {
     let (tokens_without_creator, tokens) = tokens
         .iter()
@@ -198,8 +199,8 @@ pub(crate) async fn remove_user(
     let state = context.read_fresh().await?;
     let name = if let Some(result) = replayed_result(&state, &caller) {
         result?;
-        // This is a retry, so the user is already removed. If the request gave an ID, look up the name in the
-        // tokens that the user created.
+        // This is a retry, so the user is already removed and cannot be looked up. If the request gave an ID,
+        // recover the user's name from the tokens that they created, which record both.
         let name_or_id = normalise_login(&request.person)?;
         let mut creators = state.tokens.values().filter_map(|token| token.creator.as_ref());
         let creator = creators.find(|creator| creator.id.to_string() == name_or_id);

@@ -22,8 +22,8 @@ use crate::context::ApiContext;
 use crate::limits;
 use crate::result::ApiResult;
 
-/// Timeout for each request that tests an access key, so that an unreachable bucket does not block the
-/// command.
+/// Timeout for each request that tests an access key, so that an unreachable bucket does not block the change
+/// of a backup destination.
 const KEY_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn add(
@@ -42,8 +42,9 @@ pub(crate) async fn add(
         .await
 }
 
-/// Prevents working settings from being replaced by a `target` whose bucket refuses uploads. Accepts `target`
-/// if the test is inconclusive, because the bucket may not exist or be reachable yet.
+/// Fails if `target` would replace the working settings of the backup destination `name` with settings for
+/// which the bucket refuses uploads. An inconclusive test is not a failure, because the bucket may not exist
+/// or be reachable yet.
 async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarget) -> ApiResult<()> {
     let state = context.read_fresh().await?;
     let Some(current) = state.backup_destinations.get(name) else { return Ok(()) };

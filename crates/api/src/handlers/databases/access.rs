@@ -1,4 +1,4 @@
-//! The URLs and links of a database, and the rotation of their passwords.
+//! Handlers that show a database's URLs and linked applications, and rotate its passwords.
 
 use std::time::Duration;
 
@@ -42,8 +42,9 @@ pub(crate) async fn show_url(
     };
     let state = context.ledger.state();
     let DatabaseView { database, store, .. } = find(&state, name)?;
-    // Use the separate login for operators only if some copy of the database reports its logins. Older
-    // database images report no logins, and do not create the login for operators.
+    // Return the separate login for people (the operator login) only if it was requested and is known to
+    // exist. Older database images neither create that login nor report their logins, so check that some copy
+    // of the database reports them.
     let mut reports = database.copies.keys().filter_map(|copy| store.reports.get(&copy.to_string()));
     let is_operator = request.operator && reports.any(|report| report.logins.is_some());
     let generation = database.access.generation;
@@ -79,7 +80,7 @@ pub(super) fn role_of(link: &DatabaseLink) -> ApiResult<DatabaseRole> {
     }
 }
 
-/// Returns the links of the projects that the caller may read.
+/// Lists the applications that are linked to the database, omitting projects that the caller may not view.
 pub(super) fn links(view: DatabaseView<'_>, caller: &Caller) -> Vec<DatabaseLink> {
     let links = view.database.all_links().filter_map(|(id, link)| {
         let environment = view.state.environments.get(&id)?;

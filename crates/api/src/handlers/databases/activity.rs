@@ -1,4 +1,5 @@
-//! Asks a database's primary for its current activity. The result is never written to the log.
+//! Asks a database's primary for its current activity, such as its slowest SQL statements. The result is
+//! never written to the replicated log.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::handlers::deployments::commands;
 use crate::result::ApiResult;
 
 pub(super) const OPERATION: &str = "activity";
-/// The port on which a copy's container reports its activity as JSON. The client first sends the copy's token.
+/// The port on which a database container reports its activity as JSON. A client must first authenticate by
+/// sending that container's token.
 pub(super) const PORT: u16 = 8009;
 
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,5 +1,5 @@
-//! Serves database operations by connecting to a port of the container. This avoids running a process in the container,
-//! which would count against the database's memory limit.
+//! Serves the `connect` and activity operations by relaying to a port of the database's container. This
+//! avoids running a process in the container, which would count against the database's memory limit.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,8 +23,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_RETRIES: usize = 5;
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// Returns the address to relay to, if the command is a database operation on a copy that runs on this node.
-/// Recognizes the operation by its command line, because nodes of earlier versions send and expect that form.
+/// Returns the address of a database container on this node, if `start` asks for an operation that can be
+/// relayed to it. The operation is recognized by its command line, because nodes of earlier versions send and
+/// expect operations in that form.
 pub(crate) fn find_target(context: &ApiContext, start: &StartCommand) -> Option<SocketAddr> {
     let state = context.ledger.state();
     let instance = state.instances.get(&InstanceId(start.instance?)).filter(|i| {
@@ -37,7 +38,8 @@ pub(crate) fn find_target(context: &ApiContext, start: &StartCommand) -> Option<
     Some(SocketAddr::new(address.ip(), port))
 }
 
-/// Relays until the container closes the connection, or the returned stream is dropped.
+/// Connects to `address`, sends `input` to it, and returns the response as command output. The relay ends
+/// when the container closes the connection or the returned stream is dropped.
 pub(crate) fn open(
     address: SocketAddr,
     mut input: BoxStream<'static, CommandInput>,
@@ -54,8 +56,9 @@ pub(crate) fn open(
                 }
             }
         }));
-        // Treat a read error as the end of the output. PostgreSQL resets the connection if it closes it with
-        // input still unread, but it has already sent its error message by then.
+        // Treat a read error as the end of the output. PostgreSQL causes a connection reset when it closes
+        // the socket with input still unread. No output is lost, because it has already sent its error
+        // message.
         let chunks = ReaderStream::with_capacity(reader, BUFFER_BYTES)
             .filter_map(|chunk| std::future::ready(chunk.ok()));
         let messages =
@@ -72,7 +75,8 @@ pub(crate) fn open(
         .boxed()
 }
 
-/// Connects, and retries if the connection is refused. Valkey opens its port a moment after it has become the primary.
+/// Connects to the database, and retries if the connection is refused. Retries are needed because Valkey
+/// opens its port only a moment after it has become the primary.
 async fn connect(address: SocketAddr) -> std::io::Result<TcpStream> {
     for _ in 0..MAX_RETRIES {
         match TcpStream::connect(address).await {

@@ -132,9 +132,10 @@ fn count_replicas(state: &ClusterState, digest: &str) -> usize {
     state.up_nodes().filter(|node| node.artifacts.contains(digest)).count()
 }
 
-/// Ensures that a second node has the bundle, and returns the names of the nodes that store the bundle. The
-/// second node also records `uploader`. A single-node cluster needs no second copy. A node that has the base
-/// of `delta` is preferred, and receives only the delta.
+/// Copies the bundle to a second node, unless the cluster has only one. Returns the names of the nodes that
+/// store the bundle. The second node also records `uploader`.
+///
+/// If `delta` is set, prefers a node that has the delta's base bundle, and sends that node only the delta.
 pub(crate) async fn replicate(
     context: &ApiContext,
     digest: &str,

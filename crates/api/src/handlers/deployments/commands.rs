@@ -135,7 +135,8 @@ pub(crate) async fn run(
     Ok(context.stream_while_authorized(caller, start_on(context, node, start, input).await?))
 }
 
-/// Starts a command that has been authorized.
+/// Starts a one-off command on `node`, which may be this node or another. The caller must already have
+/// authorized the command.
 pub(in crate::handlers) async fn start_on(
     context: &ApiContext,
     node: &Node,
@@ -191,8 +192,9 @@ fn select_node<'a>(
     limits::check_environment(&start.project, &start.environment)?;
     let environment = find(state, &start.project, &start.environment)?;
     let target = format!("{} ({})", start.project, start.environment);
-    // Without a live release, fall back to another deployment's release, but only if the client can display
-    // notes. The notes tell the user which release the command runs in, and whether the volumes are mounted.
+    // If the environment has no live release, use the newest release that can start, or else the newest of
+    // all. Do this only if the client can display notes, because the user must be told which release the
+    // command runs in and whether the volumes are mounted.
     if start.notes && start.deployment.is_none() && !start.beside && state.live_release(environment).is_none()
     {
         let deployments = || state.deployments_of(environment.id);
@@ -258,7 +260,8 @@ fn select_node<'a>(
     let node = state.up_nodes().filter(has_release).max_by_key(node_priority).ok_or_else(|| {
         Status::unavailable(format!("no live node has the release of {target}; try again in a moment"))
     })?;
-    // Reject an older node, which would ignore the deployment and use the live release.
+    // Reject a node older than Temps 0.17 if the command must run in a specific deployment. Such a node would
+    // ignore `start.deployment` and use the live release.
     if let Some(id) = start.deployment
         && !LogFormat::of_program(&node.version).runs_commands_in_deployments()
     {

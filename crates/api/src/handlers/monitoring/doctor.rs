@@ -1,5 +1,5 @@
-//! `temps doctor`: the list of problems, and live probes of the nodes and the infrastructure around them. Works without a
-//! quorum.
+//! Implements `temps doctor`, which combines the cluster's known problems with live probes of the nodes and
+//! of infrastructure such as DNS. Works without a quorum.
 
 mod isolation;
 mod machines;
@@ -103,8 +103,8 @@ fn to_finding(problem: &Problem) -> Diagnosis {
     }
 }
 
-/// Returns the success message for a check without findings. Returns `None` if the check has no such message,
-/// or if its probe produces the message itself.
+/// Returns the message that `temps doctor` prints when it finds nothing wrong in `area`. Returns `None` if
+/// the area has no such message, or if its live probe produces the message itself.
 fn describe_success(state: &ClusterState, area: Area) -> Option<String> {
     let text = match area {
         Area::Quorum => return Some(format!("all {} nodes are up", state.nodes.len())),

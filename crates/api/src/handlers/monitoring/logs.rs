@@ -255,8 +255,8 @@ async fn fetch_merged_logs(
     lines
 }
 
-/// Fetches the existing lines from one node. If that fails, returns the lines received so far, followed by a
-/// notice for each instance.
+/// Fetches the existing log lines from one node. If that fails, returns the lines received so far, followed
+/// by a line for each instance that says its log cannot be read.
 async fn fetch_from_node(
     context: &ApiContext,
     state: &ClusterState,

@@ -99,7 +99,7 @@ pub(crate) async fn preview_deployment(
     limits::check_environment(&request.project, &request.environment)?;
     let source = validate::decode_source(&request.source)?;
     // Run one simulation at a time, because each can keep a core busy for seconds, even after its client has
-    // left.
+    // disconnected.
     static SIMULATION: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let turn = tokio::time::timeout(std::time::Duration::from_secs(5), SIMULATION.lock()).await;
     let turn =

@@ -99,7 +99,8 @@ fn selected_problems(
         .iter()
         .flat_map(|e| linked(state, e).map(|database| database.id).chain([e.project]))
         .collect();
-    // Also match projects by name, because a project has no environment until its repository has been read.
+    // Also select a project's problems by the name in the request. `projects` misses a project that has no
+    // environment yet, which is the case until its git repository has been read.
     let is_asked_for = |owner: Owner| {
         request.environment.is_empty()
             && (request.project.is_empty() || owner.names(state).0 == request.project)

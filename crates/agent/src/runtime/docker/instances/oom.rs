@@ -7,7 +7,8 @@
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
 
-/// Maximum time from an OOM kill to the exit that the engine records.
+/// Maximum delay between an OOM kill and a container's recorded exit for the exit to be attributed to that
+/// kill.
 const MAX_EXIT_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The machine's count of OOM kills, and the time when an increase was last observed.

@@ -69,8 +69,9 @@ pub(in crate::runtime::docker) async fn stop(
     Err(io::Error::new(io::ErrorKind::TimedOut, "the instance is still running after SIGKILL"))
 }
 
-/// Sends the stop signal directly to the container's programs, if its init would deliver it to the wrong
-/// processes. Returns `None` if nothing was sent.
+/// Sends the stop signal directly to the application's main processes. This is done only if the container's
+/// init would send it to the wrong ones: to a wrapper such as a shell, or to child processes too. Returns
+/// `None` if the signal was not delivered.
 async fn signal_programs(tree: &ContainerProcesses<'_>, container: &Container) -> Option<Recipients> {
     let signal = container.stop_signal.parse().ok()?;
     let processes = tree.list().await?;
@@ -158,7 +159,8 @@ pub(in crate::runtime::docker) async fn remove(
     runtime.secrets.remove(&name)?;
     state_dir.remove()?;
     if container.label(PROCESS_LABEL) == temps_core::model::RELEASE_PROCESS {
-        // Ignore errors, because the periodic cleanup removes any helper containers that remain.
+        // Remove the helper containers of the release command's rehearsal. Ignore errors, because the
+        // periodic cleanup removes any that remain.
         let _ = network::rehearsal::remove_networks(runtime, |id| id == instance).await;
     }
     network::remove_if_unused(runtime, (container.label(PROJECT_LABEL), container.label(ENVIRONMENT_LABEL)))

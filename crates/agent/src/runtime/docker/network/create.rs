@@ -1,4 +1,5 @@
-//! Creates an environment's network, with a subnet, an MTU and IPv6 that suit the machine.
+//! Creates an environment's network. Chooses a subnet and an MTU that suit the machine, and decides whether
+//! to enable IPv6.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -35,8 +36,8 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
     let mut destinations = resolve_control_addresses(state).await;
     let mut taken: Vec<_> = networks.iter().flat_map(subnets_of).collect();
     let mut foreign = routes::destinations();
-    // Avoid the other nodes' addresses too. Add them explicitly, because in some clouds they are reached
-    // through the default route and so do not appear in the routing table.
+    // Keep the new subnet from overlapping the other nodes' addresses. Add them explicitly, because in some
+    // clouds they are reached through the default route and so do not appear in the routing table.
     foreign.extend(destinations.iter().filter_map(|address| match address {
         IpAddr::V4(address) => Some(Ipv4Net::from(*address)),
         IpAddr::V6(_) => None,
@@ -95,15 +96,15 @@ async fn ranges(runtime: &DockerRuntime, foreign: &[Ipv4Net]) -> Result<Vec<Ipv4
     if let Some(range) = runtime.network_options.address_range {
         return Ok(vec![range.0]);
     }
-    // Prefer the address pools that an operator has configured. The engine's info lists only those, and omits
-    // the built-in pools.
+    // Prefer the address pools that an operator has configured in the engine. `default_address_pools` lists
+    // only configured pools, not the engine's built-in ones.
     let info = runtime.engine.info().await?;
     let pools = info.default_address_pools.iter().flatten();
     let mut ranges: Vec<Ipv4Net> = pools.filter_map(|pool| pool.base.as_ref()?.parse().ok()).collect();
     let pool_count = ranges.len();
     ranges.extend(subnet::default_ranges());
-    // If part of a range is in use outside the engine, try that range last. It probably belongs to a private
-    // network with more subnets than this machine's routes show.
+    // Try a default range last if part of it is in use outside the engine. Such a range probably belongs to a
+    // private network, which may have more subnets than this machine's routes show.
     ranges[pool_count..].sort_by_key(|range| foreign.iter().any(|other| range.contains(other)));
     Ok(ranges)
 }
@@ -126,7 +127,7 @@ fn size(state: Option<&ClusterState>, task: &InstanceTask) -> Size {
         (false, true) => subnet::MEDIUM,
         (false, false) => subnet::LARGE,
     };
-    // Cap the size for previews, so that a branch with many instances cannot use up the range.
+    // Cap the subnet size for previews, so that a branch with many instances cannot use up the address range.
     let largest = if task.preview { subnet::MEDIUM } else { subnet::LARGE };
     Size { preferred, needed: subnet::prefix_len_for(containers).max(largest) }
 }
@@ -188,8 +189,9 @@ fn request(
     }
 }
 
-/// Returns a random bridge name of the maximum length for an interface. The prefix `br-temps` matches both
-/// the rules of `packaging/temps-firewall` and an operator's firewall rules for Docker bridges (`br-*`).
+/// Returns a random name for a bridge, with the 15 characters that Linux allows for an interface name. The
+/// prefix `br-temps` lets two sets of firewall rules match: those of `packaging/temps-firewall`, and any that
+/// an operator has written for Docker bridges (`br-*`).
 fn new_bridge_name() -> String {
     format!("br-temps{:07x}", RandomState::new().hash_one(()) >> 36)
 }

@@ -8,8 +8,8 @@ use tokio::net::UnixStream;
 use crate::host::proc;
 use crate::runtime::docker::engine::Engine;
 
-/// Returns the settings, keyed as in `daemon.json`. A command-line flag is included only if it turns a
-/// setting off.
+/// Returns the engine's settings from `daemon.json`. A setting that dockerd's command line turns off, as in
+/// `--iptables=false`, is returned as `false`. Other flags are not included.
 pub(in crate::runtime::docker) async fn read(engine: &Engine) -> io::Result<Value> {
     let pid = find_process(engine).await?;
     let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
@@ -29,8 +29,8 @@ pub(in crate::runtime::docker) async fn read(engine: &Engine) -> io::Result<Valu
     Ok(settings.into())
 }
 
-/// Returns the PID of dockerd. The process that created the engine's socket is either dockerd itself or, with
-/// systemd socket activation, its parent.
+/// Returns the PID of dockerd, starting from the process that created the engine's socket. That process is
+/// dockerd itself or, with socket activation, systemd, which is dockerd's parent.
 async fn find_process(engine: &Engine) -> io::Result<i32> {
     let owner = UnixStream::connect(engine.socket()).await?.peer_cred()?.pid();
     let is_engine =

@@ -1,7 +1,7 @@
-//! Helper containers, called holders, that provide host names. Each one takes a host name in an environment's
-//! network, so that other containers can reach a service by that name.
+//! Manages holders: helper containers that each hold one host name in an environment's network, so that other
+//! containers can reach a service by that name.
 //!
-//! A helper container runs the Temps binary, which opens sockets and passes them to this node's edge.
+//! A holder runs the Temps binary, which opens sockets and passes them to this node's edge.
 
 use std::collections::HashMap;
 use std::io;
@@ -56,9 +56,11 @@ impl HostNameConfig {
     }
 }
 
-/// Ensures that a helper container is running for each host name that the instance links to. An error
-/// postpones the instance's start, because missing names are not added later. However, if the engine refuses
-/// the container for an optional name, the instance starts without that name.
+/// Ensures that a helper container is running for each host name through which the instance reaches other
+/// processes and linked projects.
+///
+/// An error postpones the instance's start, because a missing name would not be added later. The exception is
+/// a name in `optional_link_names`: if the engine refuses its container, the instance starts without it.
 pub(super) async fn ensure_host_names(
     runtime: &DockerRuntime,
     network: &SharedNetwork,

@@ -12,15 +12,15 @@ use crate::host::routes;
 use crate::runtime::docker::engine::Engine;
 use crate::runtime::docker::engine::advice::Advice;
 
-/// A file that makes glibc prefer IPv4, as other resolvers do when the IPv6 address is private. Without it, a
-/// server that binds its own host name, such as Next.js, would listen only on IPv6. The edge could not reach
-/// that server, because the edge connects over IPv4.
+/// The path and content of a file that makes glibc prefer IPv4. Other resolvers already do so when the IPv6
+/// address is private. Without the file, a server that binds to its own host name, such as Next.js, would
+/// listen only on IPv6. The edge connects over IPv4, so it could not reach that server.
 pub(super) const RESOLVER_FILE: (&str, &str) = ("/etc/gai.conf", "precedence ::ffff:0:0/96 100\n");
-/// Minimum Docker version for enabling IPv6. It is the first that applies NAT to IPv6 by default, and that
-/// also keeps other machines from routing to containers.
+/// Minimum Docker version for enabling IPv6. Earlier versions either do not apply NAT to IPv6 by default, or
+/// let other machines route packets directly to containers.
 const MIN_ENGINE_VERSION: u32 = 28;
-/// Engine settings that must all be on. Otherwise IPv6 traffic would not be routed, or could reach the
-/// networks of other environments.
+/// Engine settings that Temps requires before it enables IPv6. If one is off, IPv6 traffic is either not
+/// routed, or can reach the networks of other environments.
 const REQUIRED_SETTINGS: [&str; 4] = ["iptables", "ip6tables", "ip-forward", "ip-masq"];
 
 pub(in crate::runtime::docker) fn has_route() -> bool {

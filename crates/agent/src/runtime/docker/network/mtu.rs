@@ -16,8 +16,8 @@ pub(in crate::runtime::docker) fn of_network(network: &Network) -> u32 {
     network.options.as_ref().and_then(|options| options.get(OPTION)?.parse().ok()).unwrap_or(ENGINE_DEFAULT)
 }
 
-/// Returns the smallest MTU among the routes to `destinations` and the engine's default bridge. `networks`
-/// lists all of the engine's networks.
+/// Returns the smallest of these MTUs: that of each route to `destinations`, that of the engine's default
+/// bridge, and `ENGINE_DEFAULT`. `networks` lists all of the engine's networks.
 pub(in crate::runtime::docker) fn of_paths(networks: &[Network], destinations: &[IpAddr]) -> u32 {
     let of_routes = destinations.iter().copied().filter_map(routes::mtu_to);
     of_routes.chain(default_bridge(networks).map(of_network)).fold(ENGINE_DEFAULT, u32::min)

@@ -1,4 +1,5 @@
-//! Removes the networks that were not removed with their last container, for example because the engine was busy.
+//! Removes unused networks that were left behind. A network is normally removed together with its last
+//! container, but that can fail, for example when the engine is busy.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -33,9 +34,10 @@ pub(in crate::runtime::docker) async fn sweep(
         .filter(|labels| !labels.contains_key(HOST_NAME_LABEL))
         .filter_map(project_and_environment)
         .collect();
-    // Keep the network of an assigned instance that has no container yet, for example while its image loads.
-    // Removing and recreating the network would be a needless risk: some engines older than Docker 24 fail to
-    // start if a power loss interrupts the removal of a network created before Temps 0.16 (moby/moby#45057).
+    // Keep an environment's network while this node is assigned one of its instances. The instance may have
+    // no container yet, for example while its image loads. Removing and recreating the network would be a
+    // needless risk: a power loss during the removal can leave some engines older than Docker 24 unable to
+    // start (moby/moby#45057). This affects only networks created before Temps 0.16.
     let is_needed = |(project, environment): (&str, &str)| {
         let environment = state.environment(project, environment);
         environment.is_some_and(|e| state.instances_in(e.id).any(|i| i.node == runtime.owner.node))

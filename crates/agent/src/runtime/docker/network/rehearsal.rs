@@ -19,13 +19,14 @@ use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::container::{CLUSTER_LABEL, NODE_LABEL};
 use crate::runtime::docker::engine::{EngineError, SLOW_TIMEOUT};
 
-/// Label on a holder, set to the number of the instance that it serves.
+/// Label on a rehearsal's helper container. Its value is the ID of the instance that runs the rehearsal.
 const REHEARSAL_LABEL: &str = "dev.temps.rehearsal";
 const HOSTNAME: &str = "temps-rehearsal";
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts the holders, and returns the network mode of the rehearsal's container.
+/// Starts one helper container for each database, and returns the Docker network mode for the rehearsal's
+/// container: `container:NAME` to join the first helper's network, or `none` if there are no helpers.
 pub(super) async fn create_network(
     runtime: &DockerRuntime,
     task: &InstanceTask,
@@ -61,7 +62,7 @@ pub(super) async fn create_network(
     Ok(mode)
 }
 
-/// Removes the holders of each rehearsal for which `has_ended` returns `true`.
+/// Removes the helper containers of each rehearsal for which `has_ended` returns `true`.
 pub(in crate::runtime::docker) async fn remove_networks(
     runtime: &DockerRuntime,
     has_ended: impl Fn(InstanceId) -> bool,
@@ -81,7 +82,8 @@ pub(in crate::runtime::docker) async fn remove_networks(
         let instance =
             container.labels.and_then(|labels| labels.get(REHEARSAL_LABEL)?.parse().ok()).map(InstanceId);
         let Some(instance) = instance.filter(|instance| has_ended(*instance)) else { continue };
-        // Check the name too, because an application's container can inherit the label from its image.
+        // Check the container's name as well as its label, so that an application's container is never
+        // removed here. Such a container can inherit the label from its image.
         let prefix = format!("/{}-", owner.container_name(instance));
         if let Some(id) =
             container.id.filter(|_| container.names.iter().flatten().any(|name| name.starts_with(&prefix)))

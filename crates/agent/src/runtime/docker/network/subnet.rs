@@ -1,7 +1,8 @@
 //! Chooses the IPv4 subnet of a new network. Performs no I/O.
 //!
-//! A network cannot be resized later, so it gets a larger subnet than it needs if the lower half of the
-//! address range has room. The upper half is reserved for subnets that are only as large as needed.
+//! A network cannot be resized later, so it gets a larger subnet than it needs where possible. Such oversized
+//! subnets come only from the lower half of an address range. This leaves the upper half for subnets of the
+//! minimum size.
 
 use std::net::Ipv4Addr;
 use std::str::FromStr;
@@ -22,7 +23,7 @@ const SPARE_RANGES: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(100, 127, 0, 0), 16),
 ];
 
-/// A range that an operator has set aside for the networks of containers.
+/// An IPv4 address range that an operator has set aside for container networks.
 #[derive(Clone, Copy, Debug)]
 pub struct AddressRange(pub(in crate::runtime::docker) Ipv4Net);
 
@@ -61,8 +62,8 @@ pub(super) fn prefix_len_for(containers: usize) -> u8 {
     (LARGE..=SMALL).rev().find(|len| (1_usize << (32 - len)) - 3 >= containers).unwrap_or(LARGE)
 }
 
-/// Returns a free subnet. As a last resort, returns one that is smaller than needed. That may still suffice,
-/// because other nodes may run some of the instances.
+/// Returns a subnet within `ranges` that does not overlap `taken`. As a last resort, returns a subnet smaller
+/// than `size.needed`. That may still suffice, because other nodes may run some of the instances.
 pub(super) fn choose(ranges: &[Ipv4Net], taken: &[Ipv4Net], size: Size) -> Option<Ipv4Net> {
     let is_free =
         |subnet: &Ipv4Net| !taken.iter().any(|other| other.contains(subnet) || subnet.contains(other));

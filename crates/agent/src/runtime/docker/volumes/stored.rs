@@ -88,8 +88,8 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if the engine is unavailable.
     pub async fn measure_volumes(&self) -> io::Result<BTreeMap<String, u64>> {
-        // Send the request directly, because bollard supports only the newest response format. In that
-        // format, individual volumes are listed only if `verbose` is set.
+        // Bypass bollard, because it parses only the newest response format and older engines use another.
+        // Set `verbose`, because newer engines list individual volumes only with that option.
         let usage = self
             .engine
             .get_json("/system/df?type=volume&verbose=1", MAX_USAGE_BYTES, MEASURE_TIMEOUT)

@@ -26,9 +26,9 @@ use crate::runtime::docker::instances::check;
 /// attributes.
 const CAPABILITIES: [&str; 7] =
     ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "MKNOD", "SETFCAP", "SYS_CHROOT"];
-/// Bytes that are kept of the end of a command's standard error.
+/// Maximum number of bytes to keep from the end of a command's standard error.
 const MAX_ERROR_BYTES: usize = 16 * 1024;
-/// In seconds. The container is normally removed long before.
+/// How long the tool container runs `sleep`, in seconds (30 days). It is normally removed much earlier.
 const LIFETIME: &str = "2592000";
 const COPY_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
 
@@ -64,7 +64,8 @@ impl DockerRuntime {
     }
 
     pub(in crate::runtime::docker) fn tool_labels(&self) -> HashMap<String, String> {
-        // Label the container as a command, so that a restarted server removes it if it is left over.
+        // Use the label of one-off commands (`COMMAND_LABEL`), so that a restarted server removes a leftover
+        // tool container just as it removes theirs.
         let labels = [
             (CLUSTER_LABEL, self.owner.cluster.clone()),
             (NODE_LABEL, self.owner.node.to_string()),
@@ -73,8 +74,9 @@ impl DockerRuntime {
         HashMap::from(labels.map(|(name, value)| (name.to_owned(), value)))
     }
 
-    /// Returns the name of the container that mounts the source volume of a copy. The source and the target
-    /// need separate containers, because the engine locks a container while reading its files.
+    /// Returns the name of the container that mounts the source volume when one volume is copied to another.
+    /// The source and the target need separate containers, because the engine locks a container while reading
+    /// its files.
     fn source_name(&self, environment: EnvironmentId) -> String {
         format!("{}-source", self.tool_name(environment))
     }

@@ -29,7 +29,7 @@ pub use self::records::KeptRecords;
 const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of the engine's list of changes. This allows about 200,000 changed files.
 const MAX_CHANGES_BYTES: usize = 16 << 20;
-/// The engine's codes for the kinds of change.
+/// Values of the `Kind` field in the engine's list of a container's file changes.
 const ADDED: u64 = 1;
 const DELETED: u64 = 2;
 
@@ -64,8 +64,9 @@ impl DockerRuntime {
         Ok(places)
     }
 
-    /// Returns the size of the container's writable layer, or 0 if all of it is disposable. This is much
-    /// cheaper than listing the changes, for which the engine visits every file of the image.
+    /// Returns the size of the container's writable layer, or 0 if `temps.toml` marks the whole file system
+    /// as disposable. Reading the size is much cheaper than listing the changed files, for which the engine
+    /// visits every file of the image.
     async fn layer_size(&self, container: &Container, timeout: Duration) -> Option<i64> {
         if is_disposable(&disposable_paths(container), "/") {
             return Some(0);
@@ -90,8 +91,8 @@ impl DockerRuntime {
         ignored.extend(container.mounts.keys().cloned());
         let mut findings = Vec::new();
         for finding in layer::find_data(&changes, &ignored) {
-            // Check that an upload directory has data, because the list of changes does not distinguish files
-            // from empty directories.
+            // Report a directory of uploads only if it may contain data. This needs a separate check, because
+            // the engine's list of changes does not distinguish files from empty directories.
             if finding.kind != UnsavedKind::Uploads
                 || archive::may_have_data(&self.engine, &container.id, &finding.path).await
             {
@@ -106,12 +107,14 @@ fn place(path: &str, kind: UnsavedKind) -> UnsavedData {
     UnsavedData { path: printable_path(path), kind }
 }
 
-/// Returns the disposable paths from the container's label. Containers from before version 0.16 lack that label.
+/// Returns the paths that `temps.toml` marks as disposable, which are recorded in a label on the container.
+/// Returns no paths for a container created before Temps 0.16, which lacks that label.
 fn disposable_paths(container: &Container) -> BTreeSet<String> {
     container.label(DISPOSABLE_LABEL).lines().map(str::to_owned).collect()
 }
 
-/// Returns the path and the name of each volume that the engine has created for a `VOLUME`.
+/// Returns the mount path and name of each anonymous volume. The engine creates these for the image's
+/// `VOLUME` instructions, and names each with 64 hex digits.
 fn anonymous_volumes(container: &Container) -> impl Iterator<Item = (&String, &String)> {
     let volumes = container.mounts.iter().filter_map(|(path, name)| Some((path, name.as_ref()?)));
     volumes.filter(|(_, name)| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))

@@ -1,4 +1,5 @@
-//! Checks what applications can reach, and whom they can impersonate. These checks give only warnings.
+//! Checks how well applications are isolated: whether the container firewall runs, and whether an IP
+//! allowlist or a list of trusted proxies includes a node's address. These checks give only warnings.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -114,7 +115,8 @@ pub(super) fn check_allowlists(
     check.findings
 }
 
-/// Describes the first of `networks` that contains the address of a node.
+/// Finds the first of `networks` that contains a node's address, and returns text for a warning, such as "has
+/// 10.0.0.0/8, which covers node-1".
 fn describe_overlap(networks: &[String], nodes: &[NodeAddress<'_>]) -> Option<String> {
     networks.iter().find_map(|text| {
         let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)).ok()?;

@@ -13,8 +13,8 @@ use tar::Archive;
 use crate::runtime::docker::engine::Engine;
 use crate::runtime::docker::volumes::volume_user::download;
 
-/// Number of bytes to read from the start of an archive. This covers the headers of about 500 empty
-/// directories.
+/// Maximum number of bytes to read from the start of a tar archive when only its headers are needed. This
+/// covers the headers of about 500 empty directories.
 const PREFIX_BYTES: usize = 256 * 1024;
 
 /// Returns `false` only if it is certain that no file below `path` has any content.

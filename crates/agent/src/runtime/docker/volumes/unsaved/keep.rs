@@ -1,6 +1,7 @@
-//! Removes an application's container, and keeps its data in volumes.
+//! Removes an application's container, after saving the data that it has written outside `[volumes]`.
 //!
-//! Each volume is recorded before the container is removed, so the removal can be repeated after any failure.
+//! The data is saved in "kept" volumes. Each of these is recorded before the container is removed, so the
+//! removal can safely be retried after any failure.
 
 use std::io;
 use std::time::Duration;
@@ -21,11 +22,13 @@ use crate::runtime::docker::defaults::base_host_config;
 use crate::runtime::docker::engine::{EngineError, SLOW_TIMEOUT};
 use crate::runtime::docker::volumes::volume_user;
 
-/// Time limit for copying one path. Rollouts do not wait for the copying.
+/// Time limit for copying one path from a container into a volume. It can be long, because rollouts do not
+/// wait for the copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// Maximum time to check whether a container's layer or volumes are empty. A rollout waits for this check.
+/// Time limit for checking whether a container's writable layer or anonymous volumes are empty. It is short,
+/// because a rollout waits for this check.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The directory under which the receiving container mounts the new volume.
+/// The directory under which a temporary container mounts the new volume that receives the saved data.
 const RECEIVING_DIR: &str = "/.temps-kept";
 
 impl DockerRuntime {
@@ -56,9 +59,9 @@ impl DockerRuntime {
             container.instance.filter(|_| has_run_application && process(container).is_some())
             && self.layer_size(container, PROBE_TIMEOUT).await != Some(0)
         {
-            // Report the instance as gone during the copy, so that its replacement can start. Do this only if
-            // the container has exited. If someone has restarted it, the replacement could otherwise run
-            // alongside it, which some processes do not allow.
+            // Report the instance as gone while its data is copied, so that its replacement can start. Do
+            // this only if the container has exited. If someone has restarted the container, the replacement
+            // would run alongside it, and some applications must never run twice at once.
             let _guard = (container.state == State::Exited).then(|| self.unsaved.begin_keeping(instance));
             self.keep_layer_data(container, instance).await?;
         }
@@ -110,8 +113,9 @@ impl DockerRuntime {
             }
             let mut record = describe(container, &name, place(&finding.path, finding.kind));
             let _turn = self.unsaved.copy_lock.lock().await;
-            // Remove any leftover container with this name as a separate step before the copy. A timeout in
-            // this step makes the caller retry, whereas a failed copy is never retried, and its data is lost.
+            // Remove any leftover container with this name here, not as part of the copy. If the removal
+            // times out here, the caller retries. Inside the copy, the timeout would lose the data, because a
+            // failed copy is never retried.
             unless_refused(self.engine.free_container_name(&name).await)?;
             let result = timeout(COPY_TIMEOUT, self.copy_to_volume(container, finding, &record)).await;
             unless_refused(self.engine.discard_container(&name).await)?;
@@ -131,8 +135,8 @@ impl DockerRuntime {
         Ok(())
     }
 
-    /// Copies the files of `finding` into the volume that `record` names, using a temporary container with
-    /// the volume's name. Returns the number of bytes copied.
+    /// Copies the files of `finding` into the volume `record.engine_name`, and returns the number of bytes
+    /// copied. The volume is mounted in a temporary container, which has the same name as the volume.
     async fn copy_to_volume(
         &self,
         container: &Container,
@@ -152,8 +156,8 @@ impl DockerRuntime {
                 paths.extend(JOURNAL_SUFFIXES.map(|suffix| format!("{file}{suffix}")));
             }
             directory = &mount_path;
-            // Give the directory to the file's owner, so that the application can create a journal next to
-            // its database.
+            // Make the database file's owner the owner of the volume's directory, so that the application can
+            // create a journal file next to the database.
             let owner = archive::owner(&self.engine, &container.id, &finding.path).await?;
             volume_user::chown(&self.engine, name, directory, owner).await?;
         }
@@ -166,7 +170,8 @@ impl DockerRuntime {
         if bytes == 0 { Err(io::ErrorKind::NotFound.into()) } else { Ok(bytes) }
     }
 
-    /// Creates a container that only mounts a volume, and is never started. Its name must be free.
+    /// Creates a container that only mounts a volume, and is never started. No other container may have this
+    /// `name`.
     pub(in crate::runtime::docker) async fn create_mounting_container(
         &self,
         name: &str,

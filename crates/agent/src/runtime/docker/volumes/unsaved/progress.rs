@@ -1,4 +1,5 @@
-//! Tracks the scans and copies of instances' unsaved data, in memory.
+//! Tracks in memory the data that instances have written outside `[volumes]`: the latest scan of each
+//! instance, and the instances whose data is being copied to a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,8 @@ pub(super) struct Scan {
     pub(super) findings: Vec<Finding>,
 }
 
-/// Held while the data of an instance that has exited is being saved.
+/// Marks an exited instance as having its data saved. The runtime reports the instance as gone until this
+/// guard is dropped.
 pub(super) struct KeepGuard<'a>(&'a Progress, InstanceId);
 
 impl Progress {
@@ -49,7 +51,7 @@ impl Progress {
     }
 
     pub(in crate::runtime::docker) async fn wait_until_being_kept(&self, instance: InstanceId) {
-        // The sender outlives this call, so waiting cannot fail.
+        // Ignore the result: `wait_for` fails only if the sender is dropped, and `self` owns the sender.
         let _ = self.being_kept.subscribe().wait_for(|instances| instances.contains(&instance)).await;
     }
 }

@@ -56,6 +56,8 @@ impl KeptRecords {
         Ok(records)
     }
 
+    /// Writes a record to disk. If that fails, the record stays in memory, and `list` retries the write.
+    ///
     /// # Errors
     /// Fails if the data directory cannot be written.
     pub fn write(&self, record: &KeptData) -> io::Result<()> {
