@@ -1,8 +1,8 @@
-//! The single list of problems and warnings. Status, `doctor`, the dashboard, metrics, notifications and upgrades all
-//! filter this list.
+//! The single list of problems and warnings. Status, `doctor`, the dashboard, metrics, notifications and
+//! upgrades all filter this list.
 //!
-//! The list is derived from the state, so a problem ends with its cause. Checks that need a live probe, such as DNS,
-//! are not part of it.
+//! The list is computed from the cluster state, so a problem disappears as soon as its cause does. Checks
+//! that need a live probe, such as a DNS lookup, are not part of the list.
 
 mod applications;
 mod basic_auth;
@@ -30,8 +30,8 @@ pub struct Problem {
     /// The affected object, such as `node n2`. It stays the same while the problem lasts.
     pub subject: String,
     pub severity: ProblemSeverity,
-    /// When the problem began, on the wall clock. If the state does not show that, it is `None` until the leader has
-    /// recorded the problem.
+    /// When the problem began, on the wall clock. Some problems have no start time in the cluster state. For
+    /// those, this is `None` until the leader has recorded the problem.
     pub since: Option<Millis>,
     pub text: String,
     /// A variant of `text` without the environment's name, for display under a heading that already names the
@@ -45,7 +45,7 @@ pub struct Problem {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Advice {
     InText,
-    /// A short sentence with the command. It is always shown after the text.
+    /// A short sentence that suggests the problem's `command`. It is always shown after the problem's `text`.
     Step(String),
     /// Longer advice, shown only where a problem gets more than one line.
     Explanation(String),
@@ -60,12 +60,13 @@ pub enum Owner {
     Project(ProjectId),
     Environment(EnvironmentId),
     Database(ProjectId),
-    /// One container of a database. The effect of its failure is reported as a problem of the database itself.
+    /// The problem concerns one container of a database. Any effect on the database as a whole is reported
+    /// separately, under `Database`.
     DatabasePart(EnvironmentId),
 }
 
-/// Takes a cron expression, a time zone and a wall-clock time. Returns the next due time, or why the schedule cannot be
-/// read.
+/// A function that computes when a schedule is next due. It takes a cron expression, a time zone and a
+/// wall-clock time, and returns an error message if the schedule is invalid.
 pub type NextTime = fn(&str, &str, Millis) -> Result<Option<Millis>, String>;
 
 #[derive(Clone, Copy)]
@@ -92,7 +93,7 @@ pub enum Freshness {
     Starting(NodeId),
 }
 
-/// Returns the problems of the selected owners, and then their warnings.
+/// Returns the problems of the owners that `is_selected` accepts. Warnings are sorted last.
 #[must_use]
 pub fn list(
     state: &ClusterState,
@@ -154,7 +155,7 @@ impl Problem {
         }
     }
 
-    /// Adds a step such as "To try again: COMMAND".
+    /// Sets the advice to `purpose` followed by the problem's command, such as "To try again: COMMAND".
     fn step(&mut self, purpose: &str) -> &mut Self {
         self.advice = Advice::Step(format!("{purpose}: {}", self.command));
         self
@@ -190,7 +191,7 @@ impl Owner {
     }
 }
 
-/// Collects the problems. Code that adds to it may skip owners that are not selected, to save time.
+/// Collects the problems. To save time, a check may skip the owners for which `is_selected` returns false.
 struct List<'a> {
     state: &'a ClusterState,
     clocks: Clocks,

@@ -17,7 +17,8 @@ pub const FORMER_MAX_REFS: usize = 5_000;
 pub const MAX_NAME_BYTES: usize = 1_024;
 pub const BRANCH_PREFIX: &str = "refs/heads/";
 pub const TAG_PREFIX: &str = "refs/tags/";
-/// The commits of a pull request are recorded under this prefix and its number, whatever the forge.
+/// Prefix of a pull request's ref, which ends in the pull request's number. Temps uses this form for every
+/// forge.
 pub const PULL_PREFIX: &str = "refs/pull/";
 /// The branches that deploy to production unless `temps.toml` lists others.
 pub const DEFAULT_BRANCHES: [&str; 2] = ["main", "master"];

@@ -45,13 +45,15 @@ pub fn is_held(state: &ClusterState, id: EnvironmentId) -> bool {
     stage_of(state, id) == Some(RecoveryStage::Held)
 }
 
-/// Whether a deployment would start an environment before the recovery has brought back its data.
+/// Whether the recovery is keeping an environment stopped until its volumes, databases or linked applications
+/// are back. A missing image alone does not count.
 #[must_use]
 pub fn awaits_data(state: &ClusterState, environment: &Environment) -> bool {
     is_held(state, environment.id) && unmet_needs(state, environment).iter().any(|need| *need != Need::Image)
 }
 
-/// Returns a database whose newest data is in a repository that only the `later` of two cluster backups refers to.
+/// Compares two cluster backups, and returns the name of a database whose backup repository changed between
+/// them. Only the `later` backup refers to the repository with that database's newest data.
 #[must_use]
 pub fn database_with_newer_repository<'a>(
     earlier: &ClusterState,
@@ -71,7 +73,8 @@ pub fn database_with_newer_repository<'a>(
     databases::all(later).find(has_moved).map(|view| view.database.name.as_str())
 }
 
-/// Returns why an environment cannot be deployed yet.
+/// Returns why an environment cannot be deployed yet, if the recovery is still restoring one of its linked
+/// databases.
 pub(crate) fn deployment_obstacle(state: &ClusterState, environment: &Environment) -> Option<String> {
     let database = linked(state, environment).find(|database| database.primary().is_none());
     let name = &database.filter(|_| is_held(state, environment.id))?.name;
@@ -94,7 +97,8 @@ pub(crate) fn unmet_needs(state: &ClusterState, environment: &Environment) -> Ve
     let Some(release) = state.release(environment.current) else { return vec![Need::Image] };
     let lacks_volumes = environment.volumes_lost.is_some() && !release.spec.volumes.is_empty();
     let databases = linked(state, environment).filter(|database| database.primary().is_none());
-    // Do not wait for an application that links back to this one. The two start together.
+    // Do not wait for an application that links back to this one, because each would wait for the other. The
+    // two start together.
     let applications =
         awaited_targets(state, environment).filter(|target| !leads_to(state, target, environment.id));
     ((!state.can_start(release.id)).then_some(Need::Image).into_iter())
@@ -129,7 +133,8 @@ fn leads_to(state: &ClusterState, from: &Environment, to: EnvironmentId) -> bool
     reached.contains(&to)
 }
 
-/// Returns the last restore of the volumes that has ended since the recovery began.
+/// Returns the volume set's most recent finished restore, if that restore was requested after the recovery
+/// began.
 pub(crate) fn last_restore<'a>(state: &ClusterState, set: &'a VolumeSet) -> Option<&'a FinishedTask> {
     let first_index = state.last_recovery.as_ref()?.index;
     set.history.iter().find(|task| task.kind == TaskKind::Restore && task.id > first_index)

@@ -1,7 +1,7 @@
-//! Stable sorting that is compiled once.
+//! Stable sorting that is compiled only once, to keep the program small.
 //!
-//! The standard library's sort is compiled again for each element type and each closure. These functions sort
-//! positions through a `dyn` comparison instead, and then swap the elements into place.
+//! The standard library's sort is compiled again for each element type and each closure. These functions
+//! instead sort a list of indexes through a `dyn` comparison, and then swap the elements into place.
 
 #![allow(clippy::indexing_slicing, reason = "the positions are a permutation of those of the items")]
 

@@ -82,15 +82,15 @@ fn digest(write_content: impl FnOnce(&mut BufWriter<&mut dyn Write>)) -> String 
     hex::encode(hasher.finalize())
 }
 
-/// Encodes a value. It takes the same writer type as the snapshot codec, so that the state's encoder is compiled only
-/// once.
+/// Encodes a value as `MessagePack`. `out` has the same type as the writer of the snapshot codec, so that the
+/// compiler generates the state's serialization code only once.
 #[expect(clippy::expect_used, reason = "the writers are hashers, which cannot fail")]
 fn encode(out: &mut BufWriter<&mut dyn Write>, value: &impl Serialize) {
     rmp_serde::encode::write_named(out, value).expect("the state has only encodable types");
 }
 
-/// Clears the text that `apply` generates. Text that it copies from a log entry stays, because it is the same on all
-/// nodes.
+/// Clears the messages that `apply` generates in an event, because their wording can differ between versions.
+/// Text that is copied from a log entry stays, because it is the same on all nodes.
 fn strip_event_text(mut event: Event) -> Event {
     match &mut event.kind {
         EventKind::Accepted { source, .. } => *source = Box::default(),

@@ -191,8 +191,8 @@ impl<'a> TopologySpread<'a> {
 }
 
 /// Returns the best node for a new instance, and whether that node has enough memory. Nodes are ranked by
-/// [`TopologySpread::key`], then by total instance count. Unreachable or full nodes rank last but remain eligible,
-/// and so do those on which the process has failed to start.
+/// [`TopologySpread::key`], then by total instance count. A node is chosen only as a last resort if it is
+/// unreachable or full, or if the process has failed to start on it.
 pub(super) fn best_node<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,

@@ -16,11 +16,11 @@ use crate::model::{
 use crate::rollout::analysis::Analysis;
 use crate::sort;
 
-/// How long a release must answer requests successfully to count as working, after it has recovered or has
-/// become the target of a rollback.
+/// How long a recovered release, or the target of a rollback, must answer requests successfully before it
+/// counts as working.
 const PROOF_TIME: Millis = 10_000;
-/// Maximum time by which a probation is extended if the release fails too many requests to pass, but too few
-/// to be marked as failing.
+/// Maximum extension of a probation whose result is unclear: the release's failure rate is too high to pass,
+/// but too low to mark the release as failing.
 const MAX_DOUBT_TIME: Millis = 60_000;
 /// A crash loop is over once no instance has failed for this long after the last restart.
 const CRASH_FREE_TIME: Millis = 60_000;
@@ -35,7 +35,8 @@ const MAX_REPEATS: u32 = 3;
 /// Polling interval for conditions that change with time alone, such as the end of a failover.
 pub(super) const CHECK_INTERVAL: Millis = 1_000;
 
-/// Returns the decisions about the current release. Other planning must wait until they are applied.
+/// Returns the actions that judge or replace the release on probation. The rest of the environment's planning
+/// must wait until these actions are applied.
 pub(super) fn plan_probation(
     state: &ClusterState,
     environment: &Environment,
@@ -76,7 +77,8 @@ pub(super) fn plan_probation(
     judgement.into_iter().chain(retarget).collect()
 }
 
-/// Returns the improved verdict of a release that is not failing now, once it has worked for long enough.
+/// Returns the next better verdict for a release that is no longer failing, once it has worked for long
+/// enough. A bad verdict becomes `Unproven`, and `Unproven` becomes `Good`.
 fn better_verdict(
     state: &ClusterState,
     environment: &Environment,
@@ -114,7 +116,8 @@ fn is_alike(a: (&Cause, ReleaseVerdict), b: (&Cause, ReleaseVerdict)) -> bool {
     }
 }
 
-/// Returns the release on probation, unless it is not meant to run now.
+/// Returns the probation and its release. Returns `None` while the release is not meant to run, for example
+/// because the environment is stopped or a deployment is replacing the release.
 pub(super) fn watched_release<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,
@@ -132,8 +135,9 @@ pub(super) fn watched_release<'a>(
 
 /// Returns the release to retry if the current release does not recover, and the time of that retry.
 ///
-/// If two releases failed from a common cause, either may work once that cause is gone. A retry can make
-/// requests fail, so it happens only while the current release is down, and only if it can be undone.
+/// Retrying is useful because two releases may have failed from a common cause that has since gone away. A
+/// retry can itself make requests fail, so it happens only while the current release is down. It must also be
+/// possible to switch back to the current release.
 pub(super) fn next_retry(
     state: &ClusterState,
     environment: &Environment,
@@ -205,9 +209,9 @@ fn failure(
         if let Some(late) = active().find(|i| i.observed < ObservedState::Ready) {
             return Some(rollback::missed_deadline(state, release, late));
         }
-        // Require two failed starts before blaming the release, because the first may be the node's fault. If
-        // the instance still runs but fails its health check, one failure is enough, because a second attempt
-        // would take too long.
+        // Require two failed starts before blaming the release, because the first may be the node's fault.
+        // One failure is enough for an instance that still runs but fails its health check: waiting for a
+        // second attempt would take too long.
         let failed_starts = failures.map_or(0, |f| f.failed_starts.values().sum::<u32>());
         let is_conclusive = |i: &&&Instance| !i.excused && failed_starts > u32::from(!i.is_active());
         instances.iter().rev().filter(is_conclusive).find_map(|i| rollback::failure_of(release, i))
@@ -234,11 +238,12 @@ fn serving_count(state: &ClusterState, release: &Release, process: &str) -> usiz
     instances.filter(|i| i.release == release.id && i.is_serving()).count()
 }
 
-/// Whether every process serves, and no longer needs the instances of another release.
+/// Whether every process of `release` is serving, so that the environment no longer depends on another
+/// release's instances.
 fn is_complete(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
     let phase = state.active_deployment(environment.id).map(|d| d.phase);
-    // During a rollback, require all instances to serve. If some cannot start, the probation may still have
-    // to switch to another release.
+    // During a rollback, require all instances to serve before the probation ends. If some instances cannot
+    // start, the probation is still needed to switch to another release.
     let needs_all = phase == Some(Phase::Reverting) && !release.verdict.is_bad();
     let needed = |process| if needs_all { environment.instance_count(&release.spec, process) } else { 1 };
     let mut others = state.instances_in(environment.id).filter(|i| i.release != release.id);

@@ -110,8 +110,8 @@ fn replacement_reason(state: &ClusterState, previous: &Instance) -> Option<Reaso
     }
 }
 
-/// Returns why an instance is no longer needed. For a healthy instance of the target release, that is
-/// `excess_reason`.
+/// Returns why an instance is no longer needed. For a healthy instance of the target release, returns the
+/// given `excess_reason`.
 pub(super) fn surplus_reason(
     state: &ClusterState,
     goal: &Goal<'_>,
@@ -136,7 +136,8 @@ pub(super) fn surplus_reason(
     }
 }
 
-/// Returns why a process would have more healthy instances than it needs.
+/// Returns the reason to record when a process has more healthy instances than it needs. The reason is a
+/// scale-down, unless a replacement instance has turned out to be redundant.
 pub(super) fn excess_reason(state: &ClusterState, active_instances: &[&Instance]) -> Reason {
     active_instances
         .iter()

@@ -18,7 +18,8 @@ use crate::rollout::smoke_test;
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::is_served_by_all_edges;
 
-/// How long a node may take to report an instance's exit. A failed node is declared lost within this time.
+/// Time allowed for a node to report an instance's exit. It is long enough for a failed node to be declared
+/// lost.
 const EXIT_REPORT_MARGIN: Millis = 30_000;
 
 /// Returns the cause for rolling back the deployment, or `None` if it may continue.
@@ -34,8 +35,8 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
         return release_command_failure(state, deployment, release, now);
     }
     if deployment.phase == Phase::Building {
-        // If an instance that started during the build has failed, report that only once the image is stored.
-        // The user can then investigate the failed release with `temps run`.
+        // If an instance that started during the build has failed, delay the deployment's failure until the
+        // image is stored. The user can then investigate the failed release with `temps run`.
         return build_failure(state, deployment, release, now).or_else(|| {
             release.artifact.as_ref().and_then(|_| instance_failure(state, deployment, release, now))
         });
@@ -85,8 +86,8 @@ fn work_failure(
     let is_excused =
         failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
     let analysis = Analysis::of_deployment(deployment, rules);
-    // Roll back only if the rise in worker errors is conclusive. Without a baseline, the previous release may
-    // be no better.
+    // Roll back for worker errors only if the previous release was observed for long enough to compare the
+    // two. Without that baseline, the previous release may log just as many errors.
     let jump = deployment.error_jump.as_deref().filter(|jump| jump.is_conclusive() && rules.on_worker_errors);
     (analysis.breach(now, watch::latency_counts_at(state, deployment, rules, now)))
         .or_else(|| analysis.home_page_failure(state, deployment.environment))
@@ -94,9 +95,10 @@ fn work_failure(
         .or_else(|| Some(Cause::WorkerErrors { jump: jump.filter(|_| !deployment.is_rollback())?.clone() }))
 }
 
-/// Returns a cause if the release has too many processes or instances, which older versions of Temps
-/// accepted. An application that already runs above the limits is exempt. The cause is `Cause::Build`,
-/// because every log format supports it.
+/// Returns a cause if the release exceeds the limits on processes or instances. Such a release can exist
+/// because older versions of Temps accepted it. An application that already runs above the limits is exempt.
+///
+/// The failure is recorded as `Cause::Build`, because every log format supports that variant.
 fn oversized_release(state: &ClusterState, deployment: &Deployment, release: &Release) -> Option<Cause> {
     let reason = check_workload(&release.spec).err()?;
     let has_run = deployment.is_rollback()
@@ -229,7 +231,8 @@ fn connection_wait_reason(state: &ClusterState, deployment: &Deployment) -> Opti
     deployment.progress.keys().find_map(|process| blocked_route(state, deployment, process))
 }
 
-/// Like [`connection_wait_reason`], for the instances of one process.
+/// Describes the blocked edge-to-edge connection, if any, that keeps an old instance of `process` from being
+/// drained.
 pub(super) fn blocked_route(state: &ClusterState, deployment: &Deployment, process: &str) -> Option<String> {
     // Check only one instance for each release and node, because the others have the same routes.
     let mut seen = BTreeSet::new();
@@ -317,7 +320,8 @@ pub(super) fn release_command_failure(
     release: &Release,
     now: Millis,
 ) -> Option<Cause> {
-    // Wait for the lock guard's report first, because it may explain why the command has exited.
+    // Do not judge the release command's exit while the migration checks are pending. The lock guard's report
+    // may explain why the command has exited.
     let objection = super::migration::failure(state, deployment, now);
     if objection.is_some()
         || deployment.is_paused_before_command()

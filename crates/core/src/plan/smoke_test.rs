@@ -26,9 +26,10 @@ pub(super) fn plan_start(state: &ClusterState, deployment: &Deployment, plan: &m
     Some(())
 }
 
-/// While the test is pending, changes a step's goal to one new instance plus all instances of the live release. The
-/// goal is unchanged if the two releases cannot run side by side, or if the application was stopped. Returns whether
-/// the test is pending.
+/// Limits a step's goal while the smoke test is pending: one new instance runs beside all instances of the
+/// live release. Returns whether the test is pending for the goal's process.
+///
+/// The goal is left unchanged if the two releases cannot run side by side, or if the application was stopped.
 pub(super) fn hold_step(
     state: &ClusterState,
     deployment: &Deployment,
@@ -52,9 +53,11 @@ pub(super) fn hold_step(
     true
 }
 
-/// Returns the processes that are rolled out while the test is pending: the HTTP process, and those that it
-/// may depend on. Returns `None` if no process has to wait for the test. With `recreate`, none waits, because
-/// no old worker may run beside the new release.
+/// Returns the processes that are rolled out while the smoke test is pending: the HTTP process, and the
+/// processes that it may depend on. The other processes wait for the test.
+///
+/// Returns `None` if no process has to wait. This is always the case with the `recreate` strategy, where no
+/// old worker may run beside the new release.
 pub(super) fn leading_processes<'a>(
     state: &'a ClusterState,
     deployment: &Deployment,
@@ -63,8 +66,8 @@ pub(super) fn leading_processes<'a>(
     smoke_test::pending(state, deployment).filter(|_| spec.deploy.strategy != Strategy::Recreate)?;
     let live = &state.release(deployment.from)?.spec.processes;
     let processes = spec.processes.iter();
-    // If the release removes a process, start new workers only after the test. A new worker may be the
-    // removed one under a new name, and both would run during the test.
+    // If the release removes a process, start new workers only after the smoke test. A new worker may be the
+    // removed process under a new name, which would then run twice during the test.
     let drops_process = live.keys().any(|name| !spec.processes.contains_key(name));
     let leading = processes.filter(|(name, spec)| {
         spec.http

@@ -97,8 +97,8 @@ fn missing_counts(
     active_instances: &[&Instance],
 ) -> [(Option<ReleaseId>, usize); 3] {
     let old_instances = || active_instances.iter().filter(|i| !goal.is_target(i));
-    // If the old release is failing, give the new release priority over restoring the old release's missing
-    // instances. Those are then restored only while the rollout is holding at a step.
+    // If the old release is failing, start the new release's instances first. The old release's missing
+    // instances are then restored only while the rollout is holding at a step.
     let is_failing = goal.refill_release.is_some_and(|id| {
         state.verdict(id).is_bad()
             || goal.environment.failures_of(id, goal.process).is_some_and(|f| f.count > 1)
@@ -113,7 +113,8 @@ fn missing_counts(
         0
     };
     // Do not replace an unhealthy instance that the current rollout has started, because it must count as a
-    // failure of the release. The exception is an instance whose failure is excused.
+    // failure of the release. An `excused` instance is replaced, since its failure is not blamed on the
+    // release.
     let needs_replacement =
         |i: &Instance| i.is_unhealthy() && (goal.is_steady() || i.excused || i.deployment != goal.deployment);
     let is_kept = |i: &Instance| goal.is_target(i) && !needs_replacement(i) && !should_evict(state, i);
@@ -122,8 +123,9 @@ fn missing_counts(
     [(goal.refill_release, urgent_count), (goal.release, missing_count), (goal.refill_release, later_count)]
 }
 
-/// Returns how many more instances may start. Draining and stopping instances count towards the limit only
-/// while enough other instances are healthy.
+/// Returns how many more instances may start without exceeding the limit on running instances. Draining and
+/// stopping instances normally count towards that limit. They are ignored when too few instances are healthy,
+/// so that they do not delay a repair.
 fn start_budget(
     state: &ClusterState,
     goal: &Goal<'_>,
@@ -136,8 +138,8 @@ fn start_budget(
         if may_overlap { (goal.min_serving(goal.limits) as usize).saturating_sub(healthy_count) } else { 0 };
     let counted =
         || present_instances.iter().filter(|i| !goal.is_restoring || goal.is_target(i) && i.is_active());
-    // Once the new release serves, count unhealthy old instances as leaving, because they only wait for their
-    // replacements.
+    // Once the new release serves, treat unhealthy old instances like draining ones, because they are about
+    // to be replaced.
     let has_served = active_instances.iter().any(|i| goal.is_target(i) && i.is_serving());
     let is_leaving = |i: &Instance| !i.is_active() || has_served && !goal.is_target(i) && i.is_unhealthy();
     let leaving_count = counted().filter(|i| is_leaving(i)).count();
@@ -157,8 +159,8 @@ fn retry_time(goal: &Goal<'_>, release: ReleaseId) -> Millis {
     }
 }
 
-/// Frees capacity for a new attempt by stopping the newest instance that never became healthy. Older attempts
-/// keep running, in case they are only slow to start.
+/// Stops the newest instance that never became healthy, to make room for a new start attempt. Older unhealthy
+/// instances keep running, in case they are only slow to start.
 fn give_up_attempt(
     goal: &Goal<'_>,
     present_instances: &[&Instance],
@@ -188,9 +190,9 @@ fn give_up_attempt(
     Some(StartBlocker::Retry(at))
 }
 
-/// Returns one entry for each instance of an exclusive process that may still be running on a lost node: the
-/// time by which it will have stopped. The time is `None` for an instance with volumes, which keeps running
-/// after its node's lease expires.
+/// Finds the instances of an exclusive process that may still be running on lost nodes, and returns the time
+/// by which each will have stopped. The time is `None` for an instance with volumes, because such an instance
+/// keeps running after its node's lease expires.
 fn possibly_running(
     state: &ClusterState,
     goal: &Goal<'_>,

@@ -65,7 +65,8 @@ pub(super) fn plan_step(
     goal.ready_count = step.ready;
     goal.keep_old = step.keep_old;
     goal.refill_release = deployment.from;
-    // A rejected release gets no new instances during its own rollback.
+    // Do not restore missing instances of the old release during a rollback, because that is the release that
+    // was rejected.
     goal.refill_count = if is_rollback { 0 } else { step.keep_old };
     let remaining_steps = progress.steps.get(progress.current_step..).unwrap_or_default();
     let is_pipelined = can_pipeline(state, deployment, &goal, remaining_steps);

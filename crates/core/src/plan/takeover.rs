@@ -48,7 +48,8 @@ pub(super) fn plan_takeover(
     }
 }
 
-/// Whether a queued deployment would run its release command beside one that has not exited yet.
+/// Whether a queued deployment must wait because it has a release command, and an earlier release command has
+/// not exited yet.
 pub(super) fn awaits_command(state: &ClusterState, queued: &Deployment) -> bool {
     !queued.is_rollback()
         && state.releases.get(&queued.to).is_some_and(|release| release.spec.release.is_some())

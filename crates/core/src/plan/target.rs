@@ -1,4 +1,5 @@
-//! Uses the verdicts to choose which release should run when the target fails. See docs/design/verdicts.md.
+//! Chooses which release should run when the target release fails, by comparing the releases' verdicts. See
+//! docs/design/verdicts.md.
 
 use std::cmp::Reverse;
 
@@ -17,7 +18,8 @@ use crate::routing::{moved_domains, shared_hosts};
 pub(super) const MINOR: u64 = MILLION / 4;
 /// The severity of a crash loop of the HTTP process.
 const MAJOR: u64 = MILLION / 2;
-/// How long a crash counts as part of a crash loop. It exceeds the longest backoff.
+/// How long a crash counts as part of a crash loop. This is longer than the maximum restart backoff, so the
+/// last crash still counts while its restart is pending.
 const RECENT: Millis = 120_000;
 
 /// Returns the actions that follow when a deployment's release has failed or was cancelled.
@@ -68,9 +70,9 @@ fn target_after(
     let is_replacing = deployment.kind == DeploymentKind::Deploy && deployment.phase == Phase::Stepping;
     // Go back to the previous release if its instances still run, because that has no risk.
     let still_runs = |r: &Release| is_replacing && routed_instances(state, r).next().is_some();
-    // Also go back to the previous release if it has served well, even though it is still unproven. The last
-    // proven release may be much older and lack rotated secrets, so it is used only if this rollback fails
-    // too.
+    // Also go back to the previous release if it has served well, even if its verdict is still `Unproven`.
+    // The last proven release is used only if this rollback fails too, because it may be much older and lack
+    // rotated secrets.
     let has_served_well = |r: &Release| {
         r.verdict == ReleaseVerdict::Unproven
             && Analysis::of_deployment(deployment, &r.spec.rollback).has_sound_baseline()
@@ -78,7 +80,8 @@ fn target_after(
     if previous.is_some_and(|r| still_runs(r) || has_served_well(r)) {
         return deployment.from;
     }
-    // On a tie, keep the newer release. It may have been deployed because the others fail too.
+    // If no alternative is clearly better, keep the failed release. It may have been deployed because the
+    // older releases fail too.
     let better = better_target(state, verdict, &alternatives, false).map(|(id, _)| id);
     if better.is_none() && is_replacing && !state.has_served(failed) {
         let is_rejected = previous.is_some_and(|r| r.verdict == ReleaseVerdict::Rejected);
@@ -87,8 +90,9 @@ fn target_after(
     better.or(Some(failed.id)).filter(|_| deployment.from.is_some() || !is_replacing)
 }
 
-/// Returns the alternative that should replace the current target, whose bad verdict is `verdict`. With
-/// `may_return`, an alternative also qualifies if it has failed about as badly as the target.
+/// Returns the release from `alternatives` that should replace the failing target release. `verdict` is the
+/// target's verdict. If `may_return` is set, an alternative also qualifies if it has failed about as badly as
+/// the target.
 pub(super) fn better_target(
     state: &ClusterState,
     verdict: ReleaseVerdict,
@@ -110,7 +114,7 @@ pub(super) fn better_target(
         // start.
         (ReleaseVerdict::Rejected, _) => cannot_start && routed_instances(state, other).next().is_some(),
     };
-    // Prefer a release that still answers requests to one that could not start.
+    // Rank a release last if it could not start and has no instance left that receives requests.
     let is_useless =
         |r: &Release| r.verdict == ReleaseVerdict::CannotStart && routed_instances(state, r).next().is_none();
     let best =
@@ -124,11 +128,13 @@ pub(super) fn alternatives<'a>(
     environment: &Environment,
     failed: &Release,
 ) -> Vec<&'a Release> {
-    // If the failed release has no routed instance, any release that still has one is a candidate.
+    // If no instance of the failed release receives traffic, also consider every release that has such an
+    // instance.
     let is_down = routed_instances(state, failed).next().is_none();
     let routed = state.instances_in(environment.id).filter(|i| is_down && i.is_routed());
     let active = state.active_deployment(environment.id);
-    // While a release command runs, a candidate must also support the schema that it produces.
+    // While a release command runs, a candidate must also support the database schema that the command is
+    // migrating to.
     let migrating = active.filter(|d| d.phase <= Phase::Releasing && !d.contracts_schema);
     let next_schema = state.release(migrating.map(|d| d.to)).and_then(|r| r.spec.schema);
     let upcoming = active.filter(|d| d.phase != Phase::Reverting).map(|d| d.to);
@@ -152,7 +158,8 @@ pub(super) fn alternatives<'a>(
     releases
 }
 
-/// Whether a release can return without taking a host that another project or environment has claimed since.
+/// Whether `release` can run again without taking over a host name that another project or environment has
+/// claimed in the meantime.
 fn has_no_host_conflict(state: &ClusterState, release: &Release, failed: &Release) -> bool {
     let project = state.project_of_environment(release.environment).unwrap_or_default();
     let (routes, served) = (&release.spec.routes, &failed.spec.routes);
@@ -162,8 +169,9 @@ fn has_no_host_conflict(state: &ClusterState, release: &Release, failed: &Releas
                 .all(|(host, _)| served.domains.contains(host) && served.path_prefix == routes.path_prefix)
 }
 
-/// Whether a rollback to `release` would duplicate a release that is already a candidate or has just failed.
-/// The comparison includes the database links and secrets that the rollback carries over.
+/// Whether a rollback to `release` would only recreate a release that is already a candidate or has just
+/// failed. This can happen because the rollback copies the current database URLs and rotated secrets into
+/// `release`.
 fn is_duplicate(
     state: &ClusterState,
     environment: &Environment,
@@ -187,7 +195,8 @@ fn keeps_protections(state: &ClusterState, environment: &Environment, release: &
         && current.spec.volumes.keys().all(|name| release.spec.volumes.contains_key(name))
 }
 
-/// Returns the release's instances that are in routing. Workers count only if the release has no HTTP process.
+/// Returns the release's instances that have been added to routing and are still active. Workers count only
+/// if the release has no HTTP process.
 pub(super) fn routed_instances<'a>(
     state: &'a ClusterState,
     release: &'a Release,
@@ -203,7 +212,8 @@ fn essential_instances<'a>(
     names.flat_map(|name| state.instances_of(release.environment, name)).filter(|i| i.release == release.id)
 }
 
-/// Whether visitors notice at once if this process is down: it is the HTTP process, or the release has none.
+/// Whether the application counts as down without this process. This is true for the HTTP process, and for
+/// every process of a release that has no HTTP process.
 pub(super) fn is_essential(release: &Release, process: &str) -> bool {
     release.spec.processes.iter().all(|(name, spec)| !spec.http || name == process)
 }

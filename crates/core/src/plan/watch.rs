@@ -12,7 +12,7 @@ use crate::model::{
 use crate::rollout::analysis::Analysis;
 use crate::rollout::visitors;
 
-/// How long the end of a deployment is delayed to see whether failures persist.
+/// Maximum time by which the end of a deployment is delayed, to see whether its requests keep failing.
 const VERDICT_TIME: Millis = 12_000;
 
 /// Returns whether the watch period has ended. If the release's requests still fail too often at that point,
@@ -57,8 +57,8 @@ pub(super) fn plan_end(
     true
 }
 
-/// Returns the actions that end a deployment and leave its release live. The deployment succeeds unless too many
-/// visitors' requests failed. If it fails, a probation decides whether a rollback can help.
+/// Returns the actions that end a deployment and leave its release live. The deployment fails if too many
+/// visitors' requests have failed. The release then goes on probation, which decides whether to roll it back.
 pub(super) fn end(state: &ClusterState, deployment: &Deployment, now: Millis) -> Vec<Action> {
     let Some(finding) = visitor_failures(state, deployment, now) else {
         return vec![Action::End { deployment: deployment.id, phase: Phase::Succeeded }];

@@ -10,7 +10,7 @@ use crate::waits::{self, Wait};
 use crate::workload::Workload;
 use crate::{container_data, legacy_defaults};
 
-/// An image of this age probably lacks security updates.
+/// Age at which an image gets a warning, because it probably lacks security updates.
 const OLD_IMAGE_AGE: Millis = 90 * DAY;
 /// How late a scheduled job may be queued before that counts as a problem. This allows for a leader election,
 /// and for clock skew between nodes.
@@ -145,8 +145,8 @@ fn add_job(list: &mut List<'_>, environment: &Environment, name: &str, job: &Job
     }
 }
 
-/// Describes the image that an environment runs if it is old, as a phrase to print after the environment's
-/// name.
+/// Returns a warning if the environment's live image is at least [`OLD_IMAGE_AGE`] old. The text is meant to
+/// follow the environment's name.
 pub(super) fn describe_old_image(list: &List<'_>, environment: &Environment) -> Option<String> {
     let built_at = list.state.image_built_at(list.state.live_release(environment)?)?;
     let age = list.clocks.wall_now.saturating_sub(built_at);

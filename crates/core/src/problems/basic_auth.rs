@@ -1,5 +1,6 @@
-//! Warns about values of `routes.basic_auth` that are probably mistakes. They are not refused, because a program can
-//! send any login, and what looks like a hash may be a real password.
+//! Warns about values of `routes.basic_auth` that are probably mistakes. Such values are not rejected,
+//! because they may be intended: a non-browser client can send any login, and a real password may look like a
+//! hash.
 
 use crate::model::Release;
 

@@ -88,8 +88,8 @@ fn add_node(list: &mut List<'_>, node: &Node) {
     }
 }
 
-/// Adds a node's failing background tasks. Those of a lost node stay listed, because nothing shows that they have
-/// recovered.
+/// Adds a node's failing background tasks. The failures stay listed while the node is lost, because it cannot
+/// report that the tasks have recovered.
 fn add_tasks(list: &mut List<'_>, node: &Node) {
     let (state, name) = (list.state, &node.name);
     for (task, failure) in state.task_failures.get(&node.id).into_iter().flatten() {

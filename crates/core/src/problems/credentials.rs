@@ -5,7 +5,7 @@ use crate::access;
 use crate::model::{Certificate, CertificateOrigin, ClusterState, ProjectId, Repository};
 use crate::routing::domains::{self, DomainOrigin};
 
-/// Keys of the repository problems that are not specific to one branch or tag.
+/// Keys in `Repository::problems` that are not specific to one branch or tag.
 const SHARED_PARTS: [&str; 3] =
     [Repository::PULL_REQUEST_PROBLEM, Repository::REFS_PROBLEM, Repository::STATUS_PROBLEM];
 
@@ -31,7 +31,8 @@ fn add_certificates(list: &mut List<'_>) {
     for (name, owners) in &names {
         owners.iter().for_each(|(id, origin)| add(name, (Owner::Environment(*id), *origin)));
     }
-    // Check the cluster's wildcard even if no application uses it, because the dashboard may.
+    // Check the cluster's wildcard certificate even if no application uses it, because the dashboard may use
+    // it.
     let wildcard = format!("*.{}", state.domain);
     if certificate_for(&wildcard).is_some_and(|(_, certificate)| !domains::is_used(&names, certificate)) {
         add(&wildcard, (Owner::Cluster, DomainOrigin::Default));
@@ -92,7 +93,8 @@ fn add_tokens(list: &mut List<'_>) {
         else {
             continue;
         };
-        // Do not warn about a token whose whole lifetime is within the notice period, because it is meant to expire.
+        // Do not warn about a token whose whole lifetime is at most `EXPIRY_NOTICE`, because it is meant to
+        // be short-lived.
         if token.lifetime().is_none_or(|lifetime| lifetime > EXPIRY_NOTICE) {
             let label = format!("the token {}", token.name);
             let text = format!("{label} expires in {}", days(left));
@@ -134,7 +136,7 @@ fn add_repository(list: &mut List<'_>, project: ProjectId, repository: &Reposito
             _ if part.starts_with("refs/tags/") || SHARED_PARTS.contains(&part.as_str()) => {
                 (Kind::RepositoryDegraded, format!("{label} has an error with {part}: {reason}"))
             }
-            // Skip the other problems, which concern single previews.
+            // Skip the remaining problems, because each affects only a single preview.
             _ => continue,
         };
         list.add(kind, subject, text, details).step("For details");

@@ -6,7 +6,7 @@ use self::Upgrade::{Proceeds, Waits};
 use crate::model::Topic;
 
 crate::named_enum! {
-    /// `docs/reference/problems.md` describes each kind.
+    /// The kind of a problem or warning. `docs/reference/problems.md` describes each kind.
     pub enum ProblemKind {
         NoQuorum = "no_quorum",
         NodeStarting = "node_starting",
@@ -65,7 +65,8 @@ crate::named_enum! {
         Warning = "warning",
     }
 
-    /// The checks of `temps doctor`, in its order. Some consist only of live probes.
+    /// The areas that `temps doctor` checks, in the order of its output. Some areas have no `ProblemKind`,
+    /// because `doctor` checks them only with live probes.
     pub enum Area {
         Quorum = "quorum",
         Ports = "ports",
@@ -92,14 +93,14 @@ crate::named_enum! {
 /// The way in which users are informed of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Announcement {
-    /// By a notification with the topic `problem` or `warning`.
+    /// The problem gets its own notification, with the topic `problem` or `warning`.
     Notice,
-    /// By the notification of the event that causes the problem.
+    /// The problem gets no notification of its own. The event that caused it sends one, with this topic.
     Event(Topic),
-    /// No notification, but `temps status` prints it.
+    /// No notification is sent, but `temps status` prints the problem.
     Status,
-    /// Only on request, because it is advice about a setup that may be deliberate. `temps status` shows it only with
-    /// `--json`.
+    /// No notification is sent, and `temps status` shows the problem only with `--json`. Used for advice
+    /// about a setup that may be deliberate.
     OnRequest,
 }
 
@@ -110,7 +111,8 @@ enum Upgrade {
 }
 
 impl ProblemKind {
-    /// Returns the usual severity. A problem of a preview, for example, is only a warning.
+    /// Returns the default severity of this kind. A single problem can differ: a preview's problem, for
+    /// example, is only a warning.
     #[must_use]
     pub fn severity(self) -> ProblemSeverity {
         self.row().0
@@ -126,7 +128,8 @@ impl ProblemKind {
         self.row().2
     }
 
-    /// Whether restarting a node could cause the problem or make it worse.
+    /// Whether an upgrade must wait while this problem exists. An upgrade restarts nodes, which could cause
+    /// the problem or make it worse.
     #[must_use]
     pub fn blocks_upgrade(self) -> bool {
         self.row().3 == Waits

@@ -21,14 +21,15 @@ crate::named_enum! {
     }
 }
 
-/// The progress of one item. Each text says what is happening, or what to do.
+/// The progress of one recovery item. The string in a variant tells the operator what is happening, or what
+/// to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     Working(String),
     /// The item needs an operator's action or another machine.
     Blocked(String),
-    /// The item is blocked, but can be retried with one request. This applies to the restore of volumes, and to the
-    /// build of a database's image.
+    /// The item is blocked, but the operator can retry it. This applies to a volume restore, and to the build
+    /// of a database's image.
     Retriable(String),
     /// The data is restored up to this wall-clock time. `None` if the time is not known yet.
     Restored(Option<Millis>),
@@ -38,7 +39,7 @@ pub enum Progress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     pub kind: ItemKind,
-    /// The item's environment. For a database, this is the environment of its image.
+    /// The item's environment. For a database, this is the environment that builds the database's image.
     pub environment: EnvironmentId,
     pub subject: String,
     pub progress: Progress,
@@ -197,8 +198,8 @@ fn of_volumes(state: &ClusterState, environment: &Environment, recorded: Recover
     }
 }
 
-/// Returns an application's progress. `known` caches the results, because many applications may wait for the same
-/// one.
+/// Returns an application's recovery progress. `known` caches the results, because many applications may wait
+/// for the same linked application.
 fn of_application(
     state: &ClusterState,
     environment: &Environment,

@@ -1,17 +1,18 @@
 //! Decides whether a release performs worse than the previous one, based on the requests that reached its
 //! instances.
 //!
-//! Only instance failures count. Errors between two edges and quick cancellations are ignored, so a network problem
-//! is not blamed on the release. The baseline is the previous release's traffic, from a few minutes before
-//! the deployment onwards. Releases that failed and were rolled back in between are ignored.
+//! Only failures of instances count. Errors between two edges, and requests that the client cancels quickly,
+//! are ignored, so that a network problem is not blamed on the release. The baseline is the previous
+//! release's traffic, starting a few minutes before the deployment. A release that failed and was rolled back
+//! does not count as the previous release.
 //!
-//! The failure limit lies halfway between the baseline failure rate and that rate times the configured
-//! factor, so an increase by the full factor is reliably detected. The limit is capped halfway between the
-//! baseline rate and 100%. A release within the limit is never rolled back.
+//! The failure limit lies halfway between the baseline failure rate and that rate times `error_rate_factor`,
+//! so an increase by the full factor is reliably detected. The limit is capped halfway between the baseline
+//! rate and 100%. A release within the limit is never rolled back.
 //!
-//! A small baseline is unreliable, so a prior of 2 failures in 40 requests is added to it. With an empty
-//! baseline, the limit is about 25%. After 180 successful baseline requests, it has dropped to the configured
-//! floor.
+//! A small baseline is unreliable, so a statistical prior of 2 failures in 40 requests is added to it. With
+//! an empty baseline, the limit is about 25%. After 180 successful baseline requests, the limit has dropped
+//! to `error_rate_floor`.
 
 use crate::model::{
     AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, EnvironmentId, Evidence, Excused,
@@ -30,7 +31,7 @@ pub(super) const MAX_PASSING_RATE: u64 = MILLION / 3;
 const LONG_POLL_RATE: u64 = MILLION / 4;
 const LONG_WAIT: Millis = 5_000;
 
-/// A release's traffic, during its deployment or its probation.
+/// Analyzes a release's traffic during its deployment or its probation.
 #[derive(Clone, Debug)]
 pub(crate) struct Analysis<'a> {
     release: ReleaseId,
@@ -114,18 +115,21 @@ impl<'a> Analysis<'a> {
     fn with_baseline(mut self, is_harmed: bool) -> Self {
         let Some(previous) = self.previous else { return self };
         self.baseline.add(&self.traffic.baseline_counts(previous));
-        // Exclude the counts since the deployment began if the previous release is the one being judged, or
-        // if the release command caused its failures. Those failures would raise the limit.
+        // Add the previous release's requests during the deployment to the baseline, except where their
+        // failures would wrongly raise the limit. That happens if the release command caused the failures, or
+        // if the previous release is also the release being judged.
+        // The second exception applies only from log format 21 on, which `tolerates_blips` indicates.
         if !is_harmed && (previous != self.release || !self.evidence.tolerates_blips) {
             self.baseline.add(&self.traffic.release_counts(previous));
         }
-        // Keep failures from a single client in the baseline, because that client may cause the same failures
-        // in the new release.
+        // Count all failures in the baseline, including those excused because a single client caused them.
+        // That client may cause the same failures in the new release.
         self.baseline.excused = Excused::default();
         self
     }
 
-    /// Returns the latency bucket above which a response counts as slow, once the baseline has enough requests.
+    /// Returns the latency bucket above which a response counts as slow, or `None` if the baseline has too
+    /// few requests.
     fn slow_bucket(&self) -> Option<u8> {
         let (latency, rules) = (&self.baseline.latency, self.rules);
         let median = latency.quantile(500).filter(|_| latency.count() >= rules.min_requests)?;
@@ -159,8 +163,9 @@ impl<'a> Analysis<'a> {
         halfway_to_max(with_prior(self.slow_responses(&self.baseline)).rate())
     }
 
-    /// Returns a cause if the release's requests justify a rollback. Slow responses count only from
-    /// `latency_counts_at` on, because new instances start cold and bursts of requests are temporary.
+    /// Returns a cause if the release's requests justify a rollback. Slow responses are ignored before the
+    /// time `latency_counts_at`, because a cold start or a burst of requests can slow a good release for a
+    /// while.
     pub(crate) fn breach(&self, now: Millis, latency_counts_at: Option<Millis>) -> Option<Cause> {
         let is_warm = |at: Millis| !self.evidence.is_older_than(at.saturating_sub(self.rules.watch / 2));
         let finding = self.finding(now, latency_counts_at.is_some_and(|at| now >= at && is_warm(at)));
@@ -185,7 +190,8 @@ impl<'a> Analysis<'a> {
             .then_some(rate)
     }
 
-    /// Whether the release fails too often to pass, even if not often enough for a rollback.
+    /// Whether the release's failure rate is too high for it to pass. The rate may still be too low to cause
+    /// a rollback.
     pub(crate) fn is_doubtful(&self, now: Millis) -> bool {
         let failures = self.failures(&self.traffic.release_counts(self.release));
         let fails_too_often = failures.total >= self.rules.min_requests
@@ -216,7 +222,8 @@ impl<'a> Analysis<'a> {
         evidence
     }
 
-    /// Returns the evidence after adding `delta`, one node's request counts since its last report.
+    /// Returns the evidence, updated with `delta`. `delta` contains one node's request counts since its last
+    /// report.
     pub(crate) fn evidence_with(&self, delta: &TrafficStats, now: Millis) -> Evidence {
         let control = self.previous.filter(|previous| *previous != self.release && !self.is_probation);
         let new = delta.releases.get(&self.release).cloned().unwrap_or_default();

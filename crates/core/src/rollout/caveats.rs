@@ -8,10 +8,11 @@ use crate::model::{
 use crate::text::DRAIN_ADVICE;
 
 const HARM_WARNING_TIME: Millis = 60 * 60_000;
-/// Number of an environment's newest instances that are searched for requests that were cut off.
+/// How many of an environment's newest instances are checked for requests that a drain has cut off.
 const RECENT_INSTANCES: usize = 100;
 
-/// Returns the deployment's incidents, and what could not be checked, as sentences without final periods.
+/// Returns the notes for a deployment's summary: its incidents, and the checks that could not be made. Each
+/// note is a sentence without a final period.
 #[must_use]
 pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     let mut caveats: Vec<_> = deployment.incidents.describe_faults().collect();
@@ -57,7 +58,7 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
     own.chain(harm_warning(state, environment)).chain(cut_warning(state, environment)).collect()
 }
 
-/// Returns a caveat for each setting whose limit has made requests fail.
+/// Returns a caveat for each limit that has made requests fail: the drain timeout and `concurrency`.
 fn limit_caveats(state: &ClusterState, deployment: &Deployment) -> impl Iterator<Item = String> {
     let Traffic { cut, overloaded, .. } = deployment.traffic.total().traffic;
     let mut events = state.events.in_group(EventGroup::ByDeployment(deployment.id));
@@ -122,7 +123,7 @@ fn migration_warning(deployment: &Deployment) -> Option<String> {
 /// Explains why a release has passed although requests failed or were slow.
 fn excused_requests(deployment: &Deployment) -> Option<String> {
     let Excused { errors, unanswered, slow } = deployment.traffic.release_counts(deployment.to).excused;
-    // Subtract the unanswered requests from the slow ones, which include them.
+    // Subtract the unanswered requests, because they are also counted in `slow`.
     let kinds = [(errors, "failed"), (unanswered, "unanswered"), (slow.saturating_sub(unanswered), "slow")];
     let counts: Vec<_> =
         kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}")).collect();

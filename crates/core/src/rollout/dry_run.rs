@@ -15,8 +15,8 @@ use crate::routing::acknowledged::{lagging_nodes, withdrawn_everywhere};
 
 /// Iteration limit for the simulation. No deployment needs this many log entries.
 const MAX_ITERATIONS: usize = 20_000;
-/// Limits the simulation's work, measured as the sum of the instance counts of all iterations. This amount
-/// takes a few seconds, and is enough to replace a few hundred instances one at a time.
+/// Maximum work of a simulation, where each iteration costs one unit per instance. This much work takes a few
+/// seconds, and is enough to replace a few hundred instances one at a time.
 const MAX_WORK: usize = 1_000_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-//! Ranks the releases that run in an environment. Requests prefer the best-ranked release, and the instances
-//! of the worst-ranked release are removed first.
+//! Ranks the releases that run in an environment. Requests are routed to the best-ranked release first, and
+//! the instances of the worst-ranked release are removed first.
 
 use crate::model::{ClusterState, Deployment, Environment, Phase, ReleaseId, ReleaseVerdict};
 
@@ -7,12 +7,13 @@ use crate::model::{ClusterState, Deployment, Environment, Phase, ReleaseId, Rele
 /// replaced.
 const OVERLOAD_FACTOR: u32 = 3;
 
-/// The variants are ordered from the best to the worst.
+/// A release's priority for traffic. The variants are ordered from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
-    /// The release that should run. A deployment's strategy divides the requests between it and the one that it replaces.
+    /// The release that should run. During a deployment, the old and the new release both have this rank, and
+    /// the deployment's strategy divides the requests between them.
     Target,
-    /// The release that was current when a person rolled back.
+    /// The current release, while a manual rollback is replacing it.
     Replaced,
     /// A release that has failed or was cancelled.
     Leftover(ReleaseVerdict),

@@ -12,7 +12,8 @@ pub fn next_older_target(state: &ClusterState, environment: &Environment) -> Opt
     next_older_target_with(state, environment, environment.rotated_secrets())
 }
 
-/// Like [`next_older_target`], with an explicit choice about rotated secrets.
+/// Like [`next_older_target`], but `secrets` overrides the environment's setting for whether a rollback keeps
+/// rotated secrets.
 #[must_use]
 pub fn next_older_target_with(
     state: &ClusterState,
@@ -33,9 +34,9 @@ pub fn rotated_names(state: &ClusterState, deployment: &Deployment) -> Vec<Strin
     })
 }
 
-/// Returns the deployments from before the current release was first deployed, newest first. Skips those
-/// whose release equals the current release. If rotated secrets are kept, the comparison ignores those
-/// secrets.
+/// Returns the deployments from before the current release was first deployed, newest first. Skips
+/// deployments whose release is equivalent to the current release. With `RotatedSecrets::Keep`, releases that
+/// differ only in rotated secrets count as equivalent.
 pub(crate) fn older_deployments<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,

@@ -19,13 +19,13 @@ pub(crate) fn pending<'a>(
         .then_some((process.as_str(), test))
 }
 
-/// Returns the test that must pass before the instance may get traffic.
+/// Returns the smoke test that must pass before the instance may get traffic.
 pub(crate) fn awaited_by<'a>(state: &'a ClusterState, instance: &Instance) -> Option<&'a SmokeTest> {
     let deployment = state.active_deployment(instance.environment).filter(|d| d.to == instance.release)?;
     pending(state, deployment).filter(|(process, _)| *process == instance.process).map(|(_, test)| test)
 }
 
-/// Returns the instance in which the test should be running now.
+/// Returns the smoke test that should be running now, and the instance in which it runs.
 pub(crate) fn running<'a>(
     state: &'a ClusterState,
     deployment: &Deployment,

@@ -28,8 +28,8 @@ pub(crate) fn to_keep(
     to: &Release,
 ) -> Variables {
     let mut values = links_to_keep(state, environment, failed, to);
-    // Do not carry over rotated secrets if `to` is already the target, because an operator has chosen its
-    // secrets.
+    // Do not carry over rotated secrets if `to` is already the release that should run. An operator has then
+    // chosen that release together with its secrets.
     let is_target = to.id == failed.id || environment.current == Some(to.id);
     if environment.rotated_secrets() == RotatedSecrets::Keep && !is_target {
         values.extend(rotated_secrets(state, environment, to, Some(failed.id)));
@@ -37,7 +37,7 @@ pub(crate) fn to_keep(
     values
 }
 
-/// Returns a copy of a release in which `values` replace those of the same names.
+/// Returns a copy of a release in which `values` overwrite the variables and secrets of the same names.
 pub(crate) fn copy_with(release: &Release, values: &Variables) -> Release {
     let mut copy = release.clone();
     for (name, value) in copy.variables.iter_mut().chain(&mut copy.files) {
@@ -94,8 +94,8 @@ fn links_to_keep(
     failed: &Release,
     to: &Release,
 ) -> Variables {
-    // Normally a rollback stays on the newer database. If an operator has cancelled the change of database,
-    // it returns to the old database instead, provided that the old one is still linked.
+    // A rollback normally keeps using the newer release's database. It returns to the old database only if
+    // that one is still linked, and the newer release was rejected or has never served.
     let is_cut_off = || find_unlinked(state, environment, &to.variables).is_some();
     let has_moved = |r: &&Release| {
         r.verdict != ReleaseVerdict::Rejected && (r.copy_of.is_some() || state.has_served(r)) || is_cut_off()

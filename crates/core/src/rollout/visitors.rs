@@ -1,18 +1,20 @@
-//! Judges a deployment by the responses that its visitors got, whichever release was to blame.
+//! Judges a deployment by the responses that its visitors got, regardless of which release served them.
 //!
-//! Requests that reached no instance are left out. `apply/monitoring/outages.rs` judges those, because they need different
-//! advice.
+//! Requests that reached no instance are left out. `apply/monitoring/outages.rs` reports those as an outage,
+//! because the user needs different advice for them.
 
 use super::analysis::{MAX_PASSING_RATE, failure_limit};
 use crate::model::{Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic, Verdict};
 
-/// Number of failures by which the limit must be exceeded, to rule out chance. This is used instead of
-/// `min_requests`, which a quiet site may never reach.
+/// Number of failures above the limit that are needed to rule out chance. This margin is used instead of
+/// `min_requests`, which a site with little traffic may never reach.
 const MIN_EXCESS: u64 = 4;
 
-/// Returns a finding if too many requests have failed since the release went live. If not, and the
-/// application worked before, checks the whole deployment instead. A finding from that second check has no
-/// `window`.
+/// Returns a finding if too many requests have failed. There are two checks:
+///
+/// 1. The requests since the release went live.
+/// 2. The requests of the whole deployment, if the application worked before it and no downtime was expected.
+///    A finding from this check has no `window`.
 pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Millis) -> Option<Finding> {
     let before = failure_ratio(deployment.traffic.baseline_total().traffic);
     let limit = failure_limit(before, rules, MAX_PASSING_RATE);

@@ -24,7 +24,7 @@ pub fn wait_message(state: &ClusterState, deployment: &Deployment, now: Millis) 
     Some(format!("Waiting for {id}, which {status}. To skip the wait: temps deployments cancel {}", id.0))
 }
 
-/// Describes what a deployment is doing. The text follows "the deployment, which".
+/// Describes what a deployment is doing, as a phrase that completes "the deployment, which ...".
 pub(crate) fn activity(deployment: &Deployment) -> String {
     match (&deployment.paused_by, deployment.phase) {
         (Some(user), _) => return format!("{user} paused"),

@@ -29,8 +29,9 @@ pub fn lagging_nodes(state: &ClusterState) -> BTreeSet<NodeId> {
     state.up_nodes().filter(|n| n.applied_index < index).map(|n| n.id).collect()
 }
 
-/// Returns the routing table index that all edges must reach to complete every pending instance addition,
-/// instance removal, receipt and ACME challenge.
+/// Returns the newest routing table index that the leader is waiting for all edges to apply. The leader waits
+/// when an instance joins or leaves routing, when a deployment requests its final counts, and during an ACME
+/// challenge.
 pub(crate) fn awaited_index(state: &ClusterState) -> Option<Index> {
     let awaited_groups = InstanceGroup::AwaitingTable(0)..=InstanceGroup::AwaitingTable(Index::MAX);
     let newest_index = match state.instances.last_group(&awaited_groups) {

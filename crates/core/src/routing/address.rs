@@ -20,8 +20,9 @@ pub fn default_host(project: &Project, environment: &Environment, domain: &str) 
     }
 }
 
-/// Returns the [`default_host`] that the edges serve. A database has none. Before log format 21 it had one, which
-/// must remain because it affects how older entries replay.
+/// Returns the [`default_host`] that the edges serve, or `None` for a database. Before log format 21,
+/// databases had such a host too. They still get one in those formats, so that older log entries replay
+/// unchanged.
 pub(crate) fn public_host(state: &ClusterState, environment: &Environment, domain: &str) -> Option<String> {
     if state.format().hides_database_hosts() && Workload::of(state, environment).is_database() {
         return None;

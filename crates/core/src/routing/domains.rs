@@ -19,7 +19,7 @@ pub enum DomainOrigin {
     Release,
     /// The default name that every environment has.
     Default,
-    /// The default name under a former domain of the cluster.
+    /// The environment's default host name under a former domain of the cluster.
     Former,
 }
 
@@ -72,14 +72,16 @@ pub(crate) fn is_used(names: &DomainOwners, certificate: &Certificate) -> bool {
         .any(|owners| certificate.environment.is_none_or(|id| owners.contains_key(&id)))
 }
 
-/// Whether a certificate is the ACME wildcard of the cluster's domain. It is kept while no application uses it: the
-/// dashboard may use it, and ACME servers limit how often the same name can be ordered.
+/// Whether a certificate is the ACME wildcard of the cluster's domain. This certificate is kept even if no
+/// application uses it. The dashboard may need it, and ACME servers limit how often the same name can be
+/// ordered.
 pub(crate) fn is_cluster_wildcard(certificate: &Certificate, cluster_domain: &str) -> bool {
     certificate.origin == CertificateOrigin::Acme
         && certificate.names.iter().any(|name| name.strip_prefix("*.") == Some(cluster_domain))
 }
 
-/// Returns the owners of the names that a certificate covers. Only a wildcard needs a scan of all names.
+/// Returns the environments that serve each name that a certificate covers. Exact names are looked up
+/// directly, so `names` is scanned only for a wildcard certificate.
 pub(crate) fn covered<'a>(
     names: &'a DomainOwners,
     certificate: &'a Certificate,

@@ -56,7 +56,8 @@ pub fn names(spec: &Spec) -> BTreeSet<String> {
     process_names(spec).chain(spec.network.links.keys()).cloned().collect()
 }
 
-/// Returns the host names of a release's own processes. A release with a single process needs none.
+/// Returns the internal host names by which a release's processes reach each other. A release with a single
+/// process gets none.
 pub(crate) fn process_names(spec: &Spec) -> impl Iterator<Item = &String> {
     let siblings = Some(&spec.processes).filter(|processes| processes.len() > 1).into_iter().flatten();
     siblings.filter(|(_, process)| process.http || process.port.is_some()).map(|(name, _)| name)
@@ -153,7 +154,8 @@ pub(crate) fn routed_releases<'a>(
     failed_release(state, environment).into_iter().chain(running_releases(state, environment))
 }
 
-/// Returns the release that failed last, which `temps run` can open.
+/// Returns the release of the last failed deployment. It needs internal host names because `temps run` can
+/// start a container from it.
 fn failed_release<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a Release> {
     state.release(state.failed_deployment(environment.id).map(|d| d.to))
 }
@@ -175,8 +177,8 @@ pub(crate) fn active_names(state: &ClusterState, environment: &Environment) -> V
     let mut entries: BTreeMap<_, _> = database_names.map(|entry| (entry.name.clone(), entry)).collect();
     let entries_of = |release: &Release| names_with_entries(state, environment, release);
     let running: Vec<_> = running_releases(state, environment).flat_map(entries_of).collect();
-    // Give a failed release only the names that no running release uses, so that it cannot redirect the live
-    // release's connections.
+    // Give a failed release only the internal host names that no running release uses, so that it cannot
+    // redirect the live release's connections.
     let is_free =
         |name: &String| !entries.contains_key(name) && running.iter().all(|(other, _)| other != name);
     let failed = failed_release(state, environment).into_iter().flat_map(entries_of);

@@ -37,7 +37,7 @@ impl Network {
     }
 }
 
-/// The networks of an allowlist, sorted, and without those that lie inside another.
+/// The networks of an allowlist, sorted. A network that lies inside another network of the list is omitted.
 pub(crate) struct Networks(Vec<Network>);
 
 impl Networks {

@@ -13,7 +13,8 @@ type Claim = (EnvironmentId, String);
 /// An index of the routes of the whole cluster, built once for many queries about hosts.
 pub(crate) struct HostClaims<'a> {
     state: &'a ClusterState,
-    /// The claims by parent domain and then by host, so that a wildcard is next to the hosts that it matches.
+    /// The claims, keyed by parent domain and then by host. This puts `*.example.com` in the same inner map
+    /// as the hosts that it matches.
     claims: BTreeMap<String, BTreeMap<String, Vec<Claim>>>,
 }
 
@@ -79,7 +80,8 @@ impl<'a> HostClaims<'a> {
         claims.into_iter().map(|(id, _)| *id).filter(is_foreign).collect()
     }
 
-    /// Returns the hosts in `routes` that need another project's consent. See [`overlapping_hosts`].
+    /// Returns the hosts in `routes` that `project` may serve only with another project's consent. Each host
+    /// is paired with an environment of that other project.
     pub(crate) fn into_overlaps(
         self,
         project: &'a str,

@@ -43,11 +43,12 @@ pub struct Table {
     /// nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub out_of_service: bool,
-    /// The peers whose nodes are lost. Their routing tables are outdated, and this edge notifies them of that.
+    /// The peer edges whose nodes are lost. When such a peer connects, this edge notifies it that its routing
+    /// table is outdated.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_peers: BTreeSet<NodeId>,
-    /// The index of the newest request for a deployment's final counts. When it changes, the edge acknowledges the
-    /// table and sends its current counts.
+    /// The log index at which a deployment last asked for the edges' final request counts. When this index
+    /// changes, the edge acknowledges the table and sends its current counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report_request: Option<Index>,
 }
@@ -181,7 +182,7 @@ pub struct Route {
     #[serde(rename = "hung", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub hung_nodes: BTreeSet<NodeId>,
     /// Longest time that a request may wait for its response, from [`RequestLimits::longest_wait`]. If a
-    /// client disconnects sooner, its request counts as cancelled.
+    /// client disconnects before that time, its request counts as cancelled rather than failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_wait: Option<Millis>,
 }
@@ -387,10 +388,11 @@ pub struct EdgeReport {
     /// Local instances that are working through a backlog: their latest responses were successful, but late.
     #[serde(rename = "busy", default)]
     pub busy_instances: BTreeSet<InstanceId>,
-    /// Errors of the edge's files, such as the access log, whose last write has failed.
+    /// Describes the files, such as the access log, that the edge failed to write on its last attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_errors: Option<String>,
-    /// Why the edge cannot serve the host names of links, if its table has any.
+    /// Why the edge cannot listen for connections to internal host names. Set only if its routing table
+    /// contains such names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names_error: Option<String>,
 }

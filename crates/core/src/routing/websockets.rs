@@ -28,11 +28,12 @@ pub(crate) fn close_schedule(state: &ClusterState, instance: &Instance) -> Optio
     Some(CloseSchedule { close_period, deadline })
 }
 
-/// Returns the time over which the instance closes its WebSocket connections, or `None` if all instances
-/// leave at once. Instances are replaced in rounds, and each round gets an equal share of `deadline`.
+/// Returns the period over which the edge closes the instance's WebSocket connections, or `None` if all
+/// instances drain at once. Instances are replaced in rounds, and each round gets an equal share of
+/// `deadline`.
 ///
-/// A round that overlaps earlier rounds also gets their shares, so that the overlap does not multiply the
-/// rate at which clients reconnect.
+/// If earlier rounds are still draining, their shares are added to this round's period. Without that,
+/// overlapping rounds would multiply the rate at which clients reconnect.
 fn period_of_round(
     state: &ClusterState,
     deployment: &Deployment,

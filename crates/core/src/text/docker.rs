@@ -1,14 +1,16 @@
-//! The errors that Docker's API distinguishes only by their text. No other module matches these texts.
+//! Recognizes the errors that Docker's API distinguishes only by their message text. No other module matches
+//! on these messages.
 
-/// The kinds of error messages. One message can match several kinds, so callers test only for those that their
-/// request can cause.
+/// The kinds of error messages from Docker. One message can match several kinds, so a caller should test only
+/// for the kinds that its request can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DockerMessage {
     UnsupportedApiVersion,
     /// The engine aborted the operation because it is shutting down.
     ShuttingDown,
-    /// The engine or containerd is shutting down or starting. An unreachable registry causes some of the same texts, so
-    /// pulls and builds use [`Self::ShuttingDown`].
+    /// The engine or containerd is shutting down or starting. Pulls and builds test for
+    /// [`Self::ShuttingDown`] instead, because an unreachable registry produces some of the same messages as
+    /// a restart.
     Restarting,
     /// A step of a build was cancelled.
     Cancelled,

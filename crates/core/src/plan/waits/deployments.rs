@@ -8,7 +8,7 @@ use crate::rollout::promotion::can_keep;
 use crate::rollout::waiting::{activity, max_remaining_time};
 use crate::waits::{Wait, WayOut};
 
-/// Waiting longer than this for another build counts as a problem.
+/// How long a deployment may wait for another build to finish before the wait counts as a problem.
 const BUILDER_WAIT_LIMIT: Millis = 5 * 60_000;
 const FAILS: &str = "the deployment fails";
 
@@ -116,8 +116,8 @@ pub(super) fn find(
     }
 }
 
-/// Returns when the deployment's current stage began. The stored wait cannot provide this time, because one
-/// record spans all stages.
+/// Returns when the deployment's current stage began. The stored wait record cannot provide this time,
+/// because a deployment has a single record for all of its stages.
 pub(super) fn stage_start(state: &ClusterState, deployment: &Deployment) -> Option<Millis> {
     let Timings { copied_at, released_at, live_at, .. } = deployment.timings;
     let command_start =

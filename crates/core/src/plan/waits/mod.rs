@@ -26,7 +26,8 @@ pub(crate) const RECOVERY_DELAY: Millis = 90_000;
 
 #[must_use]
 pub fn of_environment(state: &ClusterState, environment: &Environment, now: Millis) -> Vec<Wait> {
-    // Ignore a panic here, so that the other environments are still listed. The leader reports it.
+    // Ignore a panic while planning this environment, so that the caller can still list the other
+    // environments. The leader reports the panic from its own planning.
     let mut plan = Plan { isolates_panics: true, ..Plan::default() };
     let now = now.max(state.clock);
     if state.active_environments().environments().contains_key(&environment.id) {
@@ -35,7 +36,7 @@ pub fn of_environment(state: &ClusterState, environment: &Environment, now: Mill
     complete(state, now, &mut plan)
 }
 
-/// Returns the waits of drains and reboots.
+/// Returns what each draining or rebooting node is waiting for.
 #[must_use]
 pub fn of_nodes(state: &ClusterState, now: Millis) -> Vec<Wait> {
     let mut plan = Plan::default();
@@ -58,7 +59,7 @@ fn complete(state: &ClusterState, now: Millis, plan: &mut Plan) -> Vec<Wait> {
     waits
 }
 
-/// Plans the changes that make the stored records match the current waits.
+/// Plans the actions that update the stored wait records to match the current waits.
 pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
     if !state.format().has_verdicts() {
         return;
@@ -105,7 +106,8 @@ fn has_other_problem(state: &ClusterState, subject: &WaitSubject, waits: &[Wait]
         || waits.iter().any(|wait| wait.is_problem && wait.subject.environment() == Some(*id))
 }
 
-/// Whether a wait needs its own notification. Outages and lost nodes already have one.
+/// Whether a wait needs its own notification. It does not if an outage or a lost node causes it, because
+/// those events send their own notifications. Environments whose problems are not reported get none either.
 fn needs_report(state: &ClusterState, subject: &WaitSubject) -> bool {
     let environment = subject.environment().and_then(|id| state.environments.get(&id));
     let is_reported_otherwise = match subject {
@@ -122,7 +124,7 @@ fn needs_report(state: &ClusterState, subject: &WaitSubject) -> bool {
     !is_reported_otherwise && environment.is_none_or(|e| state.reports_problems_of(e))
 }
 
-/// Returns a wait that is not marked as a problem.
+/// Builds a `Wait` that is not marked as a problem.
 fn wait(
     subject: WaitSubject,
     blocker: impl Into<String>,

@@ -47,8 +47,8 @@ fn find(state: &ClusterState, node: &Node, now: Millis) -> Option<Wait> {
 
 fn is_failing(state: &ClusterState, node: &Node, item: &RemainingItem) -> bool {
     match item {
-        // During a reboot, an instance that cannot move is not a failure, because the operator has forced the
-        // reboot anyway.
+        // During a reboot, an instance that cannot move is not a problem, because the operator has chosen to
+        // reboot without moving it.
         RemainingItem::Instance(_, WaitReason::Stuck(_)) => node.rebooting.is_none(),
         RemainingItem::Instance(id, _) => state.instances.get(id).is_some_and(|i| {
             let record = state.waits.get(&WaitSubject::Process(i.environment, i.process.clone()));
@@ -59,7 +59,8 @@ fn is_failing(state: &ClusterState, node: &Node, item: &RemainingItem) -> bool {
     }
 }
 
-/// Whether the item is expected to be slow, and is covered by its own timeout or reported separately.
+/// Whether an item that delays a drain needs no deadline from the drain. Such an item is expected to be slow,
+/// and either has its own timeout or is reported separately.
 fn has_own_limit(item: &RemainingItem) -> bool {
     !matches!(
         item,

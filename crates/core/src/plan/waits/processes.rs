@@ -15,18 +15,19 @@ use crate::rollout::smoke_test;
 use crate::routing::acknowledged::lagging_nodes;
 use crate::waits::{Wait, WayOut};
 
-/// How long a rolled-back release may take to finish its work before that counts as a problem.
+/// How long the instances of a rolled-back release may take to drain and stop before the wait counts as a
+/// problem.
 const BAD_RELEASE_LIMIT: Millis = 60_000;
 
-/// The reason why a missing instance was not started. Does not cover waiting for another instance to start or
-/// stop.
+/// The reason why a missing instance was not started. There is no variant for an instance that only waits for
+/// another instance to start or stop.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::plan) enum StartBlocker {
-    /// Earlier attempts have failed. The next is due at this time.
+    /// Earlier attempts to start the instance have failed. The value is the time of the next attempt.
     Retry(Millis),
     NoNode(ReleaseId),
-    /// An exclusive instance may still be running on a lost node. Holds the time by which it will have
-    /// stopped, or `None` if it has volumes.
+    /// An instance of an exclusive process may still be running on a lost node. The value is the time by
+    /// which it will have stopped. It is `None` for an instance with volumes, which does not stop by itself.
     LostInstance(Option<Millis>),
 }
 
@@ -139,8 +140,9 @@ fn for_edges(
         None if lagging.is_empty() => "the leader's next decision".to_owned(),
         None => format!("the edges of {} to apply the new routes", lagging.join(", ")),
     };
-    // Count the deadline from the newest instance's creation, or from the start of the wait if that is later. While
-    // the planner still has actions, count it from now.
+    // Count the deadline from the newest instance's creation, or from the start of the wait if that is later.
+    // If this plan has actions for the environment, count from now, because the environment is making
+    // progress.
     let newest_start = state
         .instances
         .in_group(InstanceGroup::Present(goal.environment.id))

@@ -10,8 +10,8 @@ use crate::waits::{Wait, WayOut};
 /// failures of the previous release.
 const REPORT_LAG: Millis = 90_000;
 
-/// Returns the live nodes whose edges keep seeing the environment's requests fail, each with its failure
-/// rate.
+/// Returns the nodes that are up and whose edges report persistent request failures for the environment. Each
+/// node is paired with its failure rate.
 pub(in crate::plan) fn failing_edges<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,

@@ -19,7 +19,8 @@ pub(super) struct Guards<'a> {
     running_releases: BTreeSet<ReleaseId>,
 }
 
-/// The path prefix and the hosts of each release in [`Guards`]. Empty if all releases have the same rules.
+/// The path prefix and the hosts of each release in [`Guards`], used to find the releases that own a route.
+/// Empty if all releases have the same access rules, because ownership then makes no difference.
 pub(super) struct Ownership<'a>(Vec<(&'a str, BTreeSet<String>)>);
 
 impl Ownership<'_> {
@@ -85,7 +86,8 @@ impl<'a> Guards<'a> {
         Ownership(routes.collect())
     }
 
-    /// Returns the per-release access rules of a route, given the result of [`Ownership::of_route`].
+    /// Returns each release's access rules for one route. `owners` says which releases own the route, and
+    /// comes from [`Ownership::of_route`].
     pub(super) fn for_route(&self, owners: &[bool]) -> Vec<Guard> {
         let guards = self.releases.iter().zip(owners);
         guards.map(|((_, guard), &owns_route)| Guard { owns_route, ..guard.clone() }).collect()
@@ -119,7 +121,8 @@ impl<'a> Guards<'a> {
     }
 }
 
-/// Whether a guard restricts access at least as much as an allowlist and a login do.
+/// Whether `guard` restricts access at least as much as the allowlist `allow`. If `needs_login` is set, the
+/// guard must also require a login.
 pub(crate) fn is_as_strict(guard: &Guard, allow: &[String], needs_login: bool) -> bool {
     let is_narrower = || {
         let networks = Networks::new(allow.iter().filter_map(|text| Network::parse(text)).collect());
