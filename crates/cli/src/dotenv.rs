@@ -3,7 +3,8 @@
 //! A line is accepted only if all tools that can parse it agree on its value. An ambiguous line is rejected
 //! with an error that suggests how to rewrite the line. Errors never contain the value.
 //!
-//! References such as `${NAME}` are the exception. They are expanded, although some dotenv libraries keep them.
+//! References such as `${NAME}` are an exception to that rule. They are expanded, although some dotenv
+//! libraries treat them as literal text.
 
 mod references;
 

@@ -116,7 +116,8 @@ async fn can_read(objects: &ObjectStore, file: &str, content: &[u8]) -> Result<b
     Err(format!("the backup was saved, but a recovery could not read it: {reason}"))
 }
 
-/// Shortens a destination's error message for the log.
+/// Sanitizes and shortens an error message from a backup destination, so that it can be stored in the
+/// replicated log.
 #[must_use]
 pub fn failure_reason(error: &str) -> String {
     temps_core::text::sanitize(error, MAX_REASON_CHARS)

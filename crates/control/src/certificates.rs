@@ -405,13 +405,13 @@ fn backoff(attempts: u32, retry_after: Option<Duration>) -> Millis {
     }
 }
 
-/// Returns the shortest allowed delay before retrying a failed certificate order. A deployment may cut the
-/// [`backoff`] down to this delay. `None` means that the full backoff applies.
+/// Returns the shortest allowed delay before retrying a failed certificate order. A new deployment triggers
+/// an early retry, which shortens the [`backoff`] to this delay. `None` means that the full backoff applies.
 ///
 /// The delays respect the rate limits of Let's Encrypt, which allows a burst of five failed validations per
 /// name, and then one every 12 minutes. One attempt can cause two failed validations. Let's Encrypt also
-/// suspends a name after about a thousand consecutive failures, so deployments speed up only the first
-/// hundred attempts.
+/// suspends a name after about a thousand consecutive failures, so early retries stop after a hundred
+/// attempts.
 fn shortest_pause(attempts: u32, retry_after: Option<Duration>) -> Option<Millis> {
     match attempts {
         _ if retry_after.is_some() => None,

@@ -21,7 +21,7 @@ const PANIC_DELAY: Duration = Duration::from_secs(5);
 /// Implementations must keep their progress in the replicated state, because leadership can change at any
 /// time and a shutdown cancels [`Duty::tick`] at any await point.
 pub trait Duty: Send + Sized {
-    /// Names the duty in the log and in problems. A noun phrase, such as "the planner".
+    /// The duty's name in log messages and problem reports. A noun phrase, such as "the planner".
     const NAME: &str;
     /// Whether to call [`Duty::tick`] on every change to the replicated state.
     const TICKS_ON_CHANGE: bool = false;
@@ -31,8 +31,8 @@ pub trait Duty: Send + Sized {
     /// Does the work that is due, and returns the maximum delay until the next tick.
     ///
     /// # Errors
-    /// A persistent error is shown as a problem of the cluster, so it must not contain secrets. Do not return
-    /// a failure that the cluster state already records.
+    /// An error that persists is shown to users as a cluster problem, so it must not contain secrets. Do not
+    /// return a failure that the cluster state already records, because it would be reported twice.
     fn tick(&mut self) -> impl Future<Output = Result<Duration, String>> + Send;
 
     /// Drops unfinished work; the new leader will restart it. Called whenever this node is not the leader.
@@ -84,7 +84,7 @@ async fn run_loop<D: Duty>(mut duty: D) {
     }
 }
 
-/// Proposes a duty's command.
+/// Proposes `command` to the replicated log on behalf of a duty, and waits for the result.
 ///
 /// # Errors
 /// Fails if the command is not committed, or is rejected.

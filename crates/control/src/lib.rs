@@ -1,10 +1,10 @@
 //! Background tasks that run on the leader (duties): planning, tracking node liveness, ordering certificates,
-//! saving backups, timing jobs and the backups of volumes, polling repositories, moving public addresses,
+//! saving backups, scheduling jobs and volume backups, polling repositories, moving public addresses,
 //! recording problems, and sending notifications.
 //!
-//! This crate does not know what a plan contains or what runs on a node. A deposed leader is harmless for two
-//! reasons. Each plan carries the state revision that it was computed from, so stale plans are rejected.
-//! Liveness updates are never forwarded to the new leader.
+//! This crate does not know what a plan contains or what runs on a node. A former leader that still runs its
+//! duties does no harm, for two reasons. First, each plan carries the state revision that it was computed
+//! from, so stale plans are rejected. Second, its liveness updates are never forwarded to the new leader.
 
 mod acme;
 mod backups;

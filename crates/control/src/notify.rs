@@ -151,8 +151,9 @@ impl Notifier {
         Ok(delay)
     }
 
-    /// Proposes a change, and fails if it was not committed to the log. A rejected change is only logged,
-    /// because a retry would not help.
+    /// Proposes a change to the notification state, and fails if it was not committed to the replicated log.
+    /// If the change is committed but then rejected, only logs a debug message, because a retry would not
+    /// help.
     async fn propose(&self, change: NotifyCommand) -> Result<(), String> {
         let command = Command::Notify(change);
         let proposal = Proposal { key: None, actor: "planner".to_owned(), command };

@@ -30,8 +30,8 @@ pub use git::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
 
 /// Interval between polls of a repository, unless a poll is requested earlier.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// Delay before the first retry. It is shorter than the notification delay, so that a single error of the
-/// forge triggers no notification.
+/// Delay before the first retry of a failed poll. It is shorter than the time for which a failure must last
+/// before users are notified, so a single error from the git server triggers no notification.
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(15);
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -40,7 +40,8 @@ pub struct Scheduler {
     upgradable_since: Option<(u16, Instant)>,
     planner: Planner,
     is_leader: bool,
-    /// The task names under which the last plan's failures were recorded, so that they can be cleared later.
+    /// The names under which the last planning run reported its errors as failing background tasks. They are
+    /// needed to clear those errors later.
     failing_tasks: Vec<String>,
 }
 
@@ -68,8 +69,8 @@ impl Scheduler {
         let planner = self.planner;
         let plan = run_blocking(move || planner(&state, now)).await;
         self.record_failures(&plan.failures);
-        // When it is time to record the cluster clock in the log, propose the plan even if it is empty. Every
-        // log format accepts an empty plan.
+        // Propose even an empty plan when it is time to record the cluster clock, because every log entry
+        // records the clock. An empty plan is used for this because all log formats accept one.
         if !plan.actions.is_empty() || now >= record_at {
             debug!(actions = ?plan.actions, "planner produced actions");
             return NextStep::Propose("plan", Box::new(Command::Plan { revision, actions: plan.actions }));

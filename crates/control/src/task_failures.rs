@@ -10,10 +10,11 @@ use tokio::time::sleep;
 use tracing::{debug, warn};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay after a rejected report. It is long, because even a rejected report adds an entry to the log.
+/// Delay after the cluster has rejected this node's list of failing tasks. It is long, because even a
+/// rejected proposal adds an entry to the replicated log.
 const REJECTION_DELAY: Duration = Duration::from_secs(60);
 
-/// Never returns.
+/// Records this node's failing background tasks in the cluster state whenever they change. Never returns.
 pub async fn report_task_failures(ledger: Arc<dyn Ledger>) {
     loop {
         sleep(CHECK_INTERVAL).await;

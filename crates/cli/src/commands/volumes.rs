@@ -38,7 +38,7 @@ pub enum VolumesCommand {
     Show(Target),
     /// Back up an application's volumes now
     Backup(TaskArgs),
-    /// Restore an application's volumes from a backup and restart it; the current volumes are kept
+    /// Restore an application's volumes from a backup and restart it; the replaced volumes are not deleted
     Restore {
         /// The ID of a backup, from `temps volumes show` [default: the newest]
         #[arg(long, value_name = "ID")]
@@ -189,10 +189,11 @@ pub(super) async fn announce_moves(console: &mut Console, node: &str) {
     }
 }
 
-/// Warns about volumes of removed containers that are still stored on `node`. The cluster loses access to
-/// them when the node is removed.
+/// Warns, before `node` is removed, that it still stores volumes left behind by removed containers. The
+/// cluster loses access to those volumes when the node is removed.
 pub(super) async fn warn_about_kept_data(console: &mut Console, client: &Client, node: &str) {
-    // Ignore errors: an older cluster lacks this operation, and keeps no such data.
+    // Ignore errors, because an older cluster does not support this request. Such a cluster does not retain
+    // the volumes of removed containers either.
     let all = fetch_with_kept(client, "", "").await.unwrap_or_default().kept;
     for kept in all
         .iter()

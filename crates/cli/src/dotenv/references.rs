@@ -1,11 +1,12 @@
-//! Expands references to the variables of earlier lines. The user's own environment is never read.
+//! Expands references such as `${NAME}` in a `.env` file, using the variables defined on earlier lines. The
+//! process's own environment variables are never read.
 
 use std::collections::BTreeMap;
 
 use super::quoting_hint;
 
-/// Maximum total size of the text that a file's references expand to. An environment's variables cannot be
-/// larger than this anyway.
+/// Maximum total size of the text that a file's references expand to. A larger result would exceed the size
+/// limit for an environment's variables anyway.
 pub(super) const MAX_EXPANDED_BYTES: usize = 1 << 20;
 /// Maximum nesting depth of defaults, as in `${A:-${B:-c}}`.
 const MAX_DEPTH: usize = 32;
@@ -66,15 +67,15 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Parses the whole value, or the default in `${NAME:-default}` up to its `}`. `output` is `None` if the
-    /// default is unused, so that its text is discarded.
+    /// Expands text into `output`: the whole value if `depth` is 0, or else the default in `${NAME:-default}`
+    /// up to its `}`. `output` is `None` for an unused default, which is parsed and then discarded.
     fn text(&mut self, mut output: Option<&mut String>, depth: usize) -> Result<(), Problem<'a>> {
         if depth > MAX_DEPTH {
             return Err(Problem::TooDeep);
         }
         loop {
-            // Stop at `{` in a default, which is ambiguous: Compose pairs braces there, but the shell does
-            // not.
+            // Inside a default, also stop at `{`, so that the caller rejects it as ambiguous. Compose matches
+            // nested braces there, but the shell does not.
             let literal = self.take_until(|c| c == '$' || depth > 0 && matches!(c, '{' | '}'));
             if let Some(output) = &mut output {
                 output.push_str(literal);

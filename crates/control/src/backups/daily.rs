@@ -12,8 +12,8 @@ use super::{BackupEncoder, directory, encode_backup};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// The delay after a failed attempt, as a multiple of that attempt's duration. This limits failing attempts
-/// to about 2 % of the time.
+/// The delay after a failed backup attempt, as a multiple of that attempt's duration. A node then spends only
+/// about 2 % of its time on attempts that fail.
 const RETRY_TIME_RATIO: u32 = 50;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_BACKUPS: usize = 7;

@@ -11,8 +11,8 @@ use temps_bucket::{backup_names, directory};
 /// Number of backups to retain in a user-configured directory.
 pub(super) const MAX_BACKUPS: usize = 30;
 
-/// Saves a backup file and prunes old ones. Keeps the newest `max_backups` files, and the last file of each
-/// of the latest `max_backups` days.
+/// Saves a backup file and prunes old ones. Keeps the newest `max_backups` files. Also keeps the last file of
+/// each day, for the `max_backups` most recent days that have a backup.
 pub(super) async fn save(
     directory: PathBuf,
     file: String,
@@ -51,7 +51,8 @@ fn prune(directory: &Path, new_file: &str, max_backups: usize) -> io::Result<()>
     Ok(())
 }
 
-/// Lists the backup file names in `directory`, oldest first. Other files are never touched.
+/// Lists the backup file names in `directory`, oldest first. Omits all other files, so that pruning never
+/// deletes them.
 pub(super) fn list_backups(directory: &Path) -> io::Result<Vec<String>> {
     let files = backup_names::select(directory::list(directory, backup_names::PREFIX)?);
     Ok(files.into_iter().map(|file| file.name).collect())

@@ -1,5 +1,5 @@
-//! Finds out when the access token expires. GitHub sends the time with each response, and GitLab needs a
-//! separate request. After an error, the time just stays unknown.
+//! Finds out when a repository's access token expires. GitHub sends the expiry time with each response, while
+//! GitLab needs a separate request. Errors are ignored, and leave the expiry time unknown.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,7 @@ impl ForgeClient {
 
     pub(super) async fn observe_expiry(&self, headers: &HeaderMap) {
         let time = headers.get(GITHUB_HEADER).and_then(|value| parse(value.to_str().ok()?));
-        // Ignore the expiry of an app's tokens, because the client renews them itself.
+        // Ignore the expiry of a GitHub App's tokens, because this client renews them automatically.
         if self.app.is_none() && time.is_some_and(|time| time > wall_clock() + MIN_REMAINING) {
             self.expiry.lock().await.expires_at = time;
         }

@@ -83,8 +83,8 @@ impl QuorumAlarm {
     }
 }
 
-/// Sends `notification` directly, bypassing the log, to each subscribed channel that `is_selected` accepts.
-/// Each task returns its channel's ID if the delivery succeeds.
+/// Sends `notification` to each subscribed channel that `is_selected` accepts, without recording it in the
+/// replicated log. Returns one task per channel, which yields the channel's ID if the delivery succeeds.
 pub fn send_directly(
     state: &ClusterState,
     (seal, cluster_id): (&Seal, &str),

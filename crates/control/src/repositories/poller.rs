@@ -30,9 +30,11 @@ pub(super) struct Poller {
     forge: Result<Arc<ForgeClient>, String>,
     /// [`Repository::poll_requests`] when commits were last deployed.
     served_requests: Option<u64>,
-    /// Number of consecutive failed attempts to choose which of several new tags to deploy. Choosing reads
-    /// the default branch, but its failures are counted here instead of in the git client's backoff for that
-    /// branch. That backoff would retry forever, and would also delay deployments of the branch itself.
+    /// Number of consecutive failed attempts to choose which of several new tags to deploy.
+    ///
+    /// Choosing has to read the default branch. Failures are counted here instead of in the git client's
+    /// backoff for that branch, because that backoff never gives up and would also delay the branch's own
+    /// deployments.
     tag_choice_failures: u32,
     /// Errors by subject; see [`Repository::problems`].
     pub(super) problems: BTreeMap<String, String>,

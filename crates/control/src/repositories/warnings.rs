@@ -13,8 +13,8 @@ impl Poller {
         else {
             return;
         };
-        // Take the environment's name from the deployment, not from `verdict.environment`. A preview may have
-        // been created under a different name than the one it asked for.
+        // Take the environment's name from the deployment, not from `verdict.environment`. That field holds
+        // the requested name, and a preview may have been created under a different one.
         let Some(environment) =
             state.deployments.get(id).and_then(|d| state.environments.get(&d.environment))
         else {

@@ -1,16 +1,18 @@
-//! When tokens, join tokens, sessions and one-time codes expire.
+//! Decides when tokens, join tokens, sessions and one-time codes expire.
 //!
-//! A credential expires on the cluster clock. That clock stands still while the cluster is down, so the wall clock
-//! sets a second, later limit. An expiry by the wall clock is not recorded: if that clock was wrong, the credential
-//! works again once it is corrected.
+//! A credential normally expires by the cluster clock. That clock stops while the cluster is down, so each
+//! credential also has a later deadline on the wall clock. Passing the wall-clock deadline does not change
+//! the stored state. If the wall clock was wrong, the credential therefore works again once the clock is
+//! corrected.
 
 use crate::model::{ClusterState, DAY, JoinToken, Millis, OneTimeCode, SESSION_IDLE_TIMEOUT, Session, Token};
 
 /// How far a wall clock may run ahead without making credentials expire early. One day covers a clock that is
 /// wrongly set to local time instead of UTC.
 const WALL_CLOCK_TOLERANCE: Millis = DAY;
-/// Longest interval between log entries while some credential is due to expire. A restart of all nodes extends a
-/// credential's lifetime by at most this much, plus the downtime.
+/// Maximum interval between log entries while any credential has an expiry time in the future. After a
+/// restart of all nodes, the cluster clock resumes from the last entry. A restart therefore extends a
+/// credential's lifetime by at most this interval, plus the downtime.
 const CLOCK_RECORD_INTERVAL: Millis = 5 * 60_000;
 
 /// Returns the time until a token expires: 0 if it has expired, `None` if it never does.
@@ -41,7 +43,8 @@ impl Token {
         self.time_left(now, wall_now) != Some(0)
     }
 
-    /// Returns the time from the token's creation to its expiry. `None` if it never expires, or before log format 22.
+    /// Returns the time from the token's creation to its expiry. Returns `None` if the token never expires,
+    /// or if it was created before log format 22.
     #[must_use]
     pub fn lifetime(&self) -> Option<Millis> {
         self.wall_expires_at.map(|at| at.saturating_sub(self.created))

@@ -146,8 +146,8 @@ pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
 /// Returns the path of a `temps.toml` next to the imported file, or in the parent directory if the file is in
 /// Kamal's `config/` directory.
 ///
-/// A Kamal file is recognized by `deploy` in its name, not by its format. This matches released versions,
-/// which also use the parent directory for `config/compose.deploy.yml`.
+/// Any file with `deploy` in its name counts as a Kamal file, whatever its format. This keeps the behaviour
+/// of released versions, which use the parent directory even for `config/compose.deploy.yml`.
 fn default_output_path(source: &Path) -> PathBuf {
     let directory = source.parent().unwrap_or(Path::new("."));
     let is_kamal = source.file_name().is_some_and(|name| name.to_string_lossy().contains("deploy"));

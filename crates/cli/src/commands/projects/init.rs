@@ -196,8 +196,8 @@ fn write(
         "needs": application.to_json(&file.needs),
         "variables": Vec::from_iter(file.variables.iter().map(|named| json!({ "name": named.name, "file": named.file }))),
     });
-    // Drop the settings marked `Certainty::Certain`, because they are already active in the file. Also drop
-    // `rehearse`, because migrations work without it.
+    // Keep only the steps that the user still has to take. Settings marked `Certainty::Certain` are already
+    // active in the new file. The `rehearse` setting is optional, because migrations work without it.
     retain_steps(
         &mut file.needs,
         |remedy| !matches!(remedy, Remedy::Setting(line) if line.certainty == Certainty::Certain || line.key == "rehearse"),
@@ -287,8 +287,8 @@ async fn provide(
     Ok(())
 }
 
-/// Keeps only the remedies for which `is_open` returns true, and removes each `Need` that has no remedies
-/// left.
+/// Keeps only the remedies (steps that satisfy a requirement) for which `is_open` returns true. Removes each
+/// requirement that has no remedies left.
 fn retain_steps(needs: &mut Vec<Need>, is_open: impl Fn(&Remedy) -> bool) {
     needs.retain_mut(|need| {
         need.remedies.retain(&is_open);

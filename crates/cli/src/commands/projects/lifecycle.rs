@@ -20,7 +20,7 @@ use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum number of linked environments that the confirmation prompt of a removal lists by name.
+/// Maximum number of linked environments to list by name when asking the user to confirm a removal.
 const MAX_NAMED_LINKS: usize = 10;
 
 #[derive(Clone, Debug, clap::Args)]

@@ -113,9 +113,9 @@ pub(in crate::commands) async fn run(
     }
 }
 
-/// Rejects an empty secret value, which would overwrite the old value. Empty input usually means that the
-/// command piped into `temps` has failed. Environments that use the defaults of version 0.7 only get a
-/// warning.
+/// Rejects an empty secret value, because empty input usually means that the command piped into `temps` has
+/// failed, and it would overwrite the old value. If the environment still uses the defaults of Temps 0.7,
+/// accepts the value with a warning instead.
 async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(), Failure> {
     let (project, environment) = (&console.project(target)?, &console.environment(target)?);
     let target = temps_core::legacy_defaults::Target { project, environment, is_preview: false };

@@ -1,4 +1,5 @@
-//! Shows and adopts the volumes that nodes keep for removed containers.
+//! Lists the volumes that removed containers have left on the nodes, and lets an application take over their
+//! data (`temps volumes adopt`).
 
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};

@@ -19,8 +19,8 @@ pub(super) fn describe_backup(id: &str, taken_ms: u64, zone: &TimeZone) -> Strin
     format!("backup {} ({}, {} old)", escape(id), format_date(taken_ms, zone), age(taken_ms))
 }
 
-/// Returns whether a volume has been replaced. Also checks the state, because servers before 0.16 do not send
-/// the flag.
+/// Returns whether a volume has been replaced. Also checks the volume's state, because servers before 0.16 do
+/// not send the `replaced` flag.
 pub(super) fn is_replaced(volume: &Volume) -> bool {
     volume.replaced || volume.state() == Some(VolumeState::Replaced)
 }

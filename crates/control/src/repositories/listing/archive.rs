@@ -17,8 +17,8 @@ use crate::repositories::poller::Poller;
 type Ref<'a> = (&'a String, &'a String);
 
 impl Poller {
-    /// Archives old refs, and removes from `refs` those that cannot be tracked. Returns `false` if the
-    /// changes could not be recorded.
+    /// Archives old refs. If the repository has more refs than can be tracked, removes the new ones from
+    /// `refs` instead, and reports a problem. Returns `false` if the changes could not be recorded.
     pub(in crate::repositories) async fn limit_refs(&mut self, refs: &mut RemoteRefs) -> bool {
         let state = self.ledger.state();
         let Some(repository) = self.repository(&state) else { return false };
@@ -90,8 +90,9 @@ impl Poller {
     }
 }
 
-/// Selects the refs to archive. Once more than `MAX_REFS` refs have full records, selects enough to leave
-/// `MAX_REFS / 2`. Tags go before branches, and older refs before newer ones.
+/// Selects the refs to archive. Selects none until more than `MAX_REFS` refs have an entry in
+/// `processed_commits`, and then enough to leave `MAX_REFS / 2`. Tags are selected before branches, and older
+/// refs before newer ones.
 fn excess_records<'a>(repository: &Repository, refs: &[Ref<'a>]) -> Vec<Ref<'a>> {
     let record =
         |(name, commit): &Ref<'_>| repository.processed_commits.get(*name).filter(|r| r.commit == **commit);

@@ -47,7 +47,8 @@ pub(in crate::apply) fn draft_entry(state: &ClusterState, entry: &Entry) -> Opti
     let user_id = state.people.find_by_name(actor).map(|user| user.id.0);
     let (kind, actor, actor_id) = match &entry.command {
         Command::AddNode(node) => (ActorKind::Node, node.name.as_str(), None),
-        // Identify the user by the code, not by the name: the holder of the setup code may claim any name.
+        // Look up the user by the one-time code, not by the actor's name. Whoever redeems the setup code can
+        // choose any name, and must not be mistaken for an existing user.
         Command::Access(Access::Redeem { code, .. }) => {
             (ActorKind::Person, actor, state.people.find_by_code(code).map(|user| user.id.0))
         }

@@ -1,7 +1,8 @@
-//! Applies the commands for second factors.
+//! Applies the commands for two-factor authentication.
 //!
-//! Used and wrong codes are counted in the replicated state. A code therefore works only once and guesses are limited
-//! for the whole cluster, even if several nodes check codes at the same time.
+//! The replicated state records which codes were used and how many guesses failed. Each code therefore works
+//! only once, and the limit on guesses applies to the whole cluster, even if several nodes check codes at the
+//! same time.
 
 use super::{denied_error, has_admin};
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, unchanged};

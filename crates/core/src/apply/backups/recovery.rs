@@ -30,10 +30,11 @@ pub struct Recovery {
     pub wall_time: Millis,
     /// See [`Era::signature`].
     pub signature: String,
-    /// Hash of a new admin token. The old tokens may have been lost together with the machines.
+    /// Hash of a new admin token. The recovery creates one because the old tokens may have been lost together
+    /// with the machines.
     pub token_hash: Option<String>,
-    /// Whether this is a trial recovery. A trial cluster never contacts the abandoned nodes, and shuts down
-    /// afterwards.
+    /// Whether the backup is only being tested on a temporary node (`--trial`). That node never contacts the
+    /// nodes of the original cluster.
     pub is_trial: bool,
     /// The inputs for restoring the databases and volumes and then starting the applications. `None` if only
     /// the cluster state is recovered.

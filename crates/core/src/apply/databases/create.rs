@@ -49,8 +49,8 @@ impl ApplyContext<'_> {
         }
         let settings = self.changed_settings(&defaults, &new.changes)?;
         self.check_nodes_for(&settings)?;
-        // A restore reuses the original database's image if that image still exists, so it works without a
-        // package mirror.
+        // For a restore, reuse the original database's image, so that no build and no package mirror is
+        // needed. The image must have the same extensions, and must support any configured parameters.
         let image = source
             .and_then(DatabaseView::image)
             .filter(|image| image.spec.variables.keys().eq(&settings.extensions))
@@ -146,8 +146,8 @@ impl ApplyContext<'_> {
         source.map_or_else(done, |source| self.deploy_image(id, source, None))
     }
 
-    /// Makes `destination` the backup destination of every permanent database that has none. Returns whether
-    /// any database changed.
+    /// Makes `destination` the backup destination of every database that has none, except caches and
+    /// databases for previews. Returns whether any database changed.
     pub(in crate::apply) fn move_database_backups(&mut self, destination: &str) -> bool {
         let changes =
             DatabaseChanges { destination: Some(destination.to_owned()), ..DatabaseChanges::default() };
@@ -157,8 +157,8 @@ impl ApplyContext<'_> {
         ids.into_iter().filter(|id| self.update_database(*id, &changes, None).is_ok()).count() > 0
     }
 
-    /// Returns the source of a database's image. If `reused` is set, that existing image is used instead of a
-    /// new build.
+    /// Returns the build source of a database's image. `reused` is the release whose image will be used
+    /// instead of a new build, if any. The source is marked as tunable only if that image is tunable too.
     fn image_source(
         &self,
         settings: &DatabaseSettings,
@@ -375,8 +375,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Refuses a lower memory limit if Valkey's data would not fit. Valkey keeps all data in memory, so its copies could
-/// not start.
+/// Refuses to lower the memory limit of a Valkey database if its data would no longer fit. Valkey keeps all
+/// data in memory, so its primary and standbys would fail to start.
 fn check_data_fits(view: DatabaseView<'_>, memory: u64) -> Result<(), Rejection> {
     let database = view.database;
     let bytes = database.last_primary.and_then(|id| view.report(DatabasePart::Copy(id))?.bytes).unwrap_or(0);

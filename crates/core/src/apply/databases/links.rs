@@ -52,8 +52,8 @@ impl ApplyContext<'_> {
             && !database.links_of(id).any(|known| *known == link)
         {
             record_links(database, linked, link);
-            // Renew the environment's old URLs, because it may have missed a password rotation while it was
-            // unlinked.
+            // Update the environment's existing database URLs to the current passwords. The environment may
+            // have missed a password rotation while it was not linked to the database.
             if database.access.generation > 0 {
                 self.renew_urls(database, id);
             }
@@ -64,8 +64,8 @@ impl ApplyContext<'_> {
         Ok(outcome)
     }
 
-    /// Upgrades links that were created before log format 21, by adding their missing records and direct
-    /// URLs.
+    /// Upgrades the links from applications to this database that were created before log format 21. Adds any
+    /// missing link records, and the variables with the direct (unpooled) URLs.
     pub(super) fn complete_links(&mut self, id: ProjectId) {
         if !self.format.has_direct_urls() {
             return;
@@ -90,8 +90,9 @@ impl ApplyContext<'_> {
         self.state.databases.insert(id, database);
     }
 
-    /// Returns whether `link` should also set the variable for the direct (unpooled) URL. A pooled link
-    /// creates that variable if it is unset. Any link updates the variable if an earlier link set its value.
+    /// Returns whether `link` should also set the variable for the direct (unpooled) database URL. If that
+    /// variable is unset, only a pooled link sets it. If it is set, it is overwritten only if its value came
+    /// from an earlier database link.
     fn needs_direct_url(&self, database: &Database, environment: &Environment, link: &DatabaseLink) -> bool {
         let name = link.direct_variable();
         let Some(value) = self.value_of(environment, &name) else { return link.is_pooled };
@@ -178,13 +179,14 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Records the link `newest`, and also the environment's other links whose secrets still contain a URL of
-/// this database.
+/// Records that `environment` is linked to the database through `newest`. Keeps the environment's other links
+/// to this database only if their secrets still contain one of its URLs.
 fn record_links(database: &mut Database, environment: &Environment, newest: DatabaseLink) {
     let known: BTreeMap<_, _> =
         database.links_of(environment.id).map(|link| (&link.variable, link)).collect();
-    // Look for links without a record. Before log format 21, a new link overwrote the record of the previous one, and
-    // only its secret remained.
+    // If any link predates log format 21, reconstruct missing link records from the secrets. In those
+    // formats, a new link overwrote the record of the previous link, and only the secret with its URL
+    // remained.
     let has_lost_records = known.values().any(|link| !link.allows_reset);
     let is_direct =
         |name: &str| name.strip_suffix("_DIRECT").is_some_and(|name| environment.secrets.contains_key(name));

@@ -16,7 +16,7 @@ const MAX_ROLES: usize = 50;
 /// 63 bytes.
 const MAX_ROLE_BYTES: usize = 40;
 
-/// Refuses a database whose image is so old that it supports only the login `app`.
+/// Fails if the database's image is too old to support any login other than `app`.
 pub(super) fn require_logins(view: DatabaseView<'_>) -> Result<(), Rejection> {
     let is_old =
         |pool| view.is_outdated(pool) && !view.speaks_protocol(pool) && view.last_client(pool).is_none();
@@ -79,8 +79,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Starts a password rotation. If a rotation is already running, no second one starts, but a request for
-    /// an immediate rotation makes the running one immediate.
+    /// Starts a password rotation, unless one is already running. In that case, a request for an immediate
+    /// rotation makes the running rotation immediate, and any other request changes nothing.
     pub(super) fn begin_rotation(&mut self, id: ProjectId, rotation: Rotation) -> ApplyResult {
         match self.database(id).access.rotation {
             Some(running) if running.is_immediate || !rotation.is_immediate => return unchanged(),
@@ -115,11 +115,12 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Updates the database URLs in the variables, secrets and releases to the current logins. Covers every
-    /// environment that uses the links of the environment `linked`.
+    /// Replaces outdated credentials in the database URLs of the environment `linked`: in its variables,
+    /// secrets and releases. If `linked` is the parent environment of the previews, updates the previews too.
     pub(super) fn renew_urls(&mut self, database: &Database, linked: EnvironmentId) {
-        // Renew a URL only if one of the environment's links grants its role. Anybody who knows an old
-        // password can put it into a secret, and must not receive the new password that way.
+        // Renew a URL only if the environment is linked to the database with the URL's role, or as the owner.
+        // Anybody who knows an old password can put it into a secret, and must not receive the new password
+        // that way.
         let is_entitled = |role: &DatabaseRole| {
             database
                 .links_of(linked)

@@ -5,11 +5,12 @@ use crate::model::{CopyId, Database, DatabaseOrigin, DatabaseStore, FormerReposi
 use crate::recovery;
 
 impl ApplyContext<'_> {
-    /// Ends all sessions and clears the promotable copies of replicated databases. The recovered state may be older
-    /// than the last failover, so it cannot say which copies have every write.
+    /// Ends the sessions of all database copies. For a replicated database, also marks every copy as unsafe
+    /// to promote. The recovered state may be older than the last failover, so it cannot say which copies
+    /// have every write.
     ///
-    /// A database that was not yet initialized in the backup is treated as initialized. It may have received data
-    /// since, and initializing it again would overwrite its repository.
+    /// A database that was not yet initialized when the backup was taken is treated as initialized. It may
+    /// have received data since, and initializing it again would overwrite its backup repository.
     pub(in crate::apply) fn reset_database_roles(&mut self, is_from_backup: bool) {
         for id in self.state.databases.keys().copied().collect::<Vec<_>>() {
             for copy in self.view(id).copy_ids().collect::<Vec<_>>() {

@@ -69,9 +69,9 @@ impl ApplyContext<'_> {
         let view = self.view(id);
         let last = InstanceId(self.state.last_ids.instance);
         let Some(environment) = view.environment(pool).map(|e| e.id) else { return };
-        // If the pool is from Temps 0.15, replace the instances that use it now, so that they connect to the
-        // new pool. Pools of that version fail after a schema migration. Skip instances that cannot be
-        // replaced without downtime.
+        // If the connection pool is from Temps 0.15, replace its client instances right away, so that they
+        // connect to the new pool. Pools of that version fail after a schema migration. Skip instances that
+        // cannot be replaced without downtime.
         let can_overlap = |i: &Instance| {
             let spec = view.state.releases.get(&i.release).map(|release| &release.spec);
             !i.is_one_off()

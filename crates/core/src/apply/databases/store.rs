@@ -220,8 +220,8 @@ impl ApplyContext<'_> {
     fn record_part_report(&mut self, id: ProjectId, part: DatabasePart, report: &PartReport) {
         self.store_mut(id).reports.insert(part.to_string(), report.clone());
         let database = self.database(id);
-        // Record the time that the restore reached. For Valkey it can differ from the target, because Valkey restores
-        // the last backup before the target.
+        // Record the point in time that the database was restored to. For Valkey, this can be earlier than
+        // the requested time, because Valkey restores the last backup before that time.
         if report.restored_to.is_some()
             && database.origin.as_ref().is_some_and(|origin| {
                 origin.target.is_none() || !database.is_postgres() && origin.target != report.restored_to

@@ -37,8 +37,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Gives the leader lock to `copy`. The other copies do not count as standbys until they replicate from
-    /// the new primary.
+    /// Makes `copy` the primary by giving it the leader lock, provided that it is promotable and has a
+    /// session. The other copies do not count as standbys until they replicate from the new primary.
     pub(super) fn begin_epoch(&mut self, id: ProjectId, copy: CopyId) {
         let database = self.database_mut(id);
         let session = database.copies.get(&copy).and_then(|copy| copy.session);
@@ -51,8 +51,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Records the reported replication offsets, and updates which copies are promotable. Most reports leave the
-    /// database's record unchanged.
+    /// Records the reported replication offsets, and updates which copies may be promoted to primary.
+    /// Modifies the `Database` record only if that set of copies changes.
     fn record_offsets(&mut self, id: ProjectId, copy: CopyId, report: &ReplicationReport) {
         let database = self.database(id);
         let epoch = database.epoch;
@@ -63,8 +63,9 @@ impl ApplyContext<'_> {
                     .extend(database.copies.keys().filter_map(|id| Some((*id, *report.standbys.get(id)?))));
                 offsets.iter().map(|(id, _)| *id).collect()
             }
-            // A copy that is not running stops being promotable, because its files may be stale after a restart. The
-            // exceptions are the last primary and the target of a switchover.
+            // A copy that is not running stops being promotable, because its files may be stale after a
+            // restart. The exceptions are the last primary and the holder of the leader lock, such as the
+            // target of a switchover.
             CopyStatus::Down | CopyStatus::Starting | CopyStatus::Cloning
                 if database.followed_copy() != copy && database.last_primary != Some(copy) =>
             {
@@ -79,8 +80,8 @@ impl ApplyContext<'_> {
         if promotable != database.promotable {
             self.set_promotable(id, promotable);
         }
-        // Keep the previous offset of a restarted copy, which reports none. The offset helps users choose a
-        // copy to promote.
+        // Ignore an offset of 0, which a restarted copy reports, and keep its previous offset. That offset
+        // helps users choose a copy to promote.
         let known = offsets.into_iter().filter(|(_, offset)| *offset > 0);
         self.store_mut(id).positions.extend(known.map(|(copy, offset)| (copy, (epoch, offset))));
     }

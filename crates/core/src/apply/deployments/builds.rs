@@ -11,7 +11,7 @@ use crate::model::{
 };
 use crate::nodes::builds::{competing_builds, must_yield_to};
 
-/// Maximum number of build attempts that restart the build's deadline. A build is retried when its node
+/// Maximum number of build attempts that each get the full build timeout. A build is retried when its node
 /// fails. Without this limit, a build that crashes its nodes would never time out.
 const MAX_FULL_ATTEMPTS: usize = 3;
 
@@ -28,7 +28,8 @@ pub(in crate::apply) fn reusable_image(state: &ClusterState, release: &Release) 
     let has_same_inputs = |other: &Release| {
         let arguments = [release, other].into_iter().flat_map(|r| derived::build_argument_names(&r.spec));
         let has_same_value = |name: &str| release.value(name) == other.value(name);
-        // Compare the placement too, because it decides the image's CPU architecture.
+        // Compare the placement rules too, because they select the nodes and thus the image's CPU
+        // architecture.
         release.spec.placement == other.spec.placement
             && release.address_digest == other.address_digest
             && options.secrets.iter().chain(arguments).all(|name| {
@@ -75,7 +76,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Interrupts the builds on `node` that must yield to deployment `id`, and puts them back in the queue.
+    /// Interrupts the builds on `node` that have a lower priority than deployment `id`, and puts them back in
+    /// the queue.
     fn postpone_builds(&mut self, id: DeploymentId, node: NodeId) -> Option<()> {
         let deployment = self.state.deployments.get(&id)?;
         let others = competing_builds(self.state, node, deployment)

@@ -119,7 +119,8 @@ impl ApplyContext<'_> {
         Ok(Outcome::Done(Resource::Deployment(id)))
     }
 
-    /// Ends a watch period or a probation with the verdict `Good`.
+    /// Accepts `release` as good right away, which ends any remaining monitoring for automatic rollback (the
+    /// watch period or the probation).
     fn keep_release(&mut self, id: DeploymentId, release: ReleaseId) -> Outcome {
         let (clock, resource) = (self.state.clock, Resource::Deployment(id));
         if let Some(watched) = self.state.deployments.get_mut(&id).filter(|d| d.phase == Phase::Watching) {

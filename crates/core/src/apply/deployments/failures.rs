@@ -21,7 +21,7 @@ impl ApplyContext<'_> {
         let instance = self.state.instances.get(&id)?;
         let (environment, release) = (instance.environment, instance.release);
         let (was_ready, deployment) = (instance.was_ready, instance.deployment);
-        // Do not blame the release for an instance that went down with its machine.
+        // Do not count the exit as a failure of the release if the instance went down with its machine.
         let was_lost = instance.lost && self.format.backs_off_per_process();
         let exit_reason = exit.map_or_else(|| "unknown".to_owned(), Exit::describe);
         self.emit_to_deployment(environment, EventKind::Crashed { instance: id, node, exit_reason });
@@ -54,11 +54,13 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Returns whether a hung instance may only be busy with long requests, so that its missed health checks
-    /// should not count against its release. A process declares long requests by setting `response_timeout`.
+    /// Returns whether an instance that looks hung may just be busy with long requests. If so, its missed
+    /// health checks do not count against its release. This applies only to processes that set
+    /// `response_timeout`.
     ///
     /// A real hang is still detected, because the requests time out and count as failures. But that can take
-    /// longer than the watch period, so this returns false for a new release until it has answered a request.
+    /// longer than the deployment's watch period, so this returns false for a new release until it has
+    /// answered a request.
     fn may_be_busy(&self, id: InstanceId) -> bool {
         let Some(instance) = self.state.instances.get(&id).filter(|i| i.hung) else { return false };
         let spec =
@@ -68,7 +70,8 @@ impl ApplyContext<'_> {
             && rollout.is_none_or(|d| d.traffic.release_counts(d.to).requests > 0)
     }
 
-    /// Delays the next instance of a process that fails repeatedly. A minute without failures resets the delay.
+    /// Records an instance's failure, and delays its replacement if the process fails repeatedly. A minute
+    /// without failures resets the delay.
     pub(in crate::apply) fn back_off(&mut self, id: InstanceId) -> Option<()> {
         let (now, environment) = (self.state.clock, self.state.instances.get(&id)?.environment);
         let is_excused = failover::affects(self.state, environment, now);
@@ -80,12 +83,14 @@ impl ApplyContext<'_> {
         }
         let instance = self.state.instances.get_mut(&id)?;
         // During a database failover, do not blame the release for an instance that failed to start. An
-        // instance that had been healthy still counts as a failure, because it should survive a failover.
+        // instance that had been healthy still counts as a failure, because it should survive a failover. An
+        // instance that may just be busy never counts.
         instance.excused = is_excused && !instance.was_ready || may_be_busy;
         let (release, process) = (instance.release, instance.process.clone());
         let previous =
             environment.failures.extract_if(.., |f| f.release == release && f.process == process).last();
-        // Count consecutive failed starts as one series, even if each instance takes a long time to fail.
+        // Continue the previous series of failures, and its backoff, if that series is recent. Consecutive
+        // failed starts always form one series, even if each instance takes a long time to fail.
         let is_series = |f: &ProcessFailures| {
             now <= f.retry_at.saturating_add(MAX_BACKOFF)
                 || !instance.was_ready && !f.failed_starts.is_empty()
@@ -132,7 +137,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Returns the restart delay. The first failure of a series causes an immediate restart.
+/// Returns the restart delay after a failure. It is zero for the first failure, and then grows exponentially.
 pub(crate) fn delay_after(earlier_failures: u32) -> Millis {
     if earlier_failures == 0 { 0 } else { backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, earlier_failures) }
 }

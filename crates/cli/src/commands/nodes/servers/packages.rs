@@ -16,8 +16,8 @@ use crate::exit::Failure;
 use crate::settings::Settings;
 
 const CHECKSUMS: &str = "SHA256SUMS";
-/// The exit code of curl for an HTTP status of 400 or above. It covers both 403 and 404, either of which a
-/// bucket may return for a missing file.
+/// The exit code of curl for an HTTP status of 400 or above. It is taken to mean that the file is missing,
+/// because a bucket may return either 403 or 404 for a missing file.
 const CURL_HTTP_ERROR: i32 = 22;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -75,7 +75,8 @@ impl Packages {
         Self { version, files, signer }
     }
 
-    /// Loads the packages of `version` that `machines` need. The default is the newest version.
+    /// Loads one package of `version` for each architecture among `machines`. If `version` is `None`, uses
+    /// the newest version available.
     pub(super) async fn load(
         console: &mut Console,
         args: &PackageArgs,
@@ -132,7 +133,7 @@ impl Packages {
 
     /// Saves the signing key on the machine, so that its future packages must be signed with the same key.
     pub(super) async fn save_signer_on(&self, machine: &Machine) -> Result<(), Failure> {
-        // If these packages are unsigned, save the key that the new node has inherited from the cluster.
+        // If these packages are unsigned, save the signing key that the cluster already trusts.
         match self.signer.as_ref().or(machine.temps.signer.as_ref()) {
             Some(signer) => signer.save_on(machine).await,
             None => Ok(()),
@@ -206,7 +207,7 @@ impl Source {
                 .await
                 .map_err(|error| to_error(&error.to_string(), error.kind() == ErrorKind::NotFound));
         }
-        // Use curl, because it knows this computer's proxies and certificate authorities.
+        // Download with curl, because it uses this computer's proxy settings and trusted CA certificates.
         let mut curl = Command::new("curl");
         curl.args([
             "--fail",

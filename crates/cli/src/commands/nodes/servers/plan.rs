@@ -1,4 +1,4 @@
-//! Decides the name, the address and the steps of each new node.
+//! Decides the name, the IP address and the setup steps of each new node.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -25,8 +25,8 @@ pub(super) enum Step {
     InstallTemps,
 }
 
-/// Names each node after its host. A name that is taken gets a number, because OS images often give all machines the
-/// same host name.
+/// Names each node after its machine's host name. Appends a number if that name is taken, because OS images
+/// often give all machines the same host name.
 pub(super) fn name_nodes(
     machines: Vec<Machine>,
     addresses: Vec<IpAddr>,
@@ -102,7 +102,7 @@ impl NewNode {
     }
 }
 
-/// Saves how SSH reaches the nodes, for later commands.
+/// Saves each node's SSH destination and options on this computer, for use by later commands.
 pub(super) fn remember(console: &Console, nodes: &[NewNode]) -> Result<(), Failure> {
     known_machines::store(
         &console.settings,
@@ -110,8 +110,8 @@ pub(super) fn remember(console: &Console, nodes: &[NewNode]) -> Result<(), Failu
     )
 }
 
-/// Prints the result of a dry run. `first_start` describes how the first node starts, and `then` lists the later steps
-/// for the whole cluster.
+/// Prints the result of a dry run. `first_start` names the last step of the first node; for the other nodes,
+/// that step is "join". `then` lists the cluster-wide steps that follow once all nodes are set up.
 pub(super) fn print(
     console: &mut Console,
     nodes: &[NewNode],

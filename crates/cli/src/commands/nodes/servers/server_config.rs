@@ -10,7 +10,8 @@ use super::{API_PORT, EDGE_PEER_PORT};
 
 const HEADER: &str =
     "# /usr/share/temps/server.toml describes every setting. After a change, run: systemctl restart temps";
-/// Settings that a new node copies, so that it treats applications and visitors like the other nodes do.
+/// Settings that a new node copies from an existing node, so that all nodes handle applications and requests
+/// in the same way.
 const SHARED_KEYS: [&str; 14] = [
     "runtime",
     "cluster.lease",
@@ -39,7 +40,8 @@ pub(super) enum Start {
 #[derive(Clone, Default)]
 pub(super) struct ServerConfig {
     settings: Table,
-    /// How this node started its cluster, if `temps cluster create` made it the first node.
+    /// Whether this node created a new cluster or recovered one from a backup. `None` unless
+    /// `temps cluster create` set it up as the first node.
     pub(super) founded: Option<Start>,
 }
 
@@ -64,8 +66,8 @@ impl ServerConfig {
         self.text(key)?.parse().ok()
     }
 
-    /// Returns the first key that sets a non-default port. The checks and the firewall rules cover only the
-    /// default ports.
+    /// Returns the name of the first address setting with a non-default port. Such ports are not supported
+    /// here, because its port checks and firewall rules cover only the default ports.
     pub(super) fn custom_port(&self) -> Option<&'static str> {
         [
             ("advertise", API_PORT),
@@ -83,7 +85,8 @@ impl ServerConfig {
         self.get(key).is_none() || self.address(key).is_some_and(|address| address.port() == usual_port)
     }
 
-    /// Copies the shared settings from another node, except those that this one already sets.
+    /// Copies the settings in `SHARED_KEYS` from another node's configuration, without overwriting existing
+    /// values.
     pub(super) fn inherit(&mut self, other: &Self) {
         for (key, value) in SHARED_KEYS.iter().filter_map(|key| Some((key, other.get(key)?))) {
             self.set_default(key, value.clone());
@@ -140,7 +143,8 @@ impl ServerConfig {
             }
             None => (Some(&mut self.settings), key),
         };
-        // Skip a section that is not a table. The server reports that error itself.
+        // Skip the setting if its section is not a TOML table. The server reports the malformed section when
+        // it starts.
         if let Some(table) = table {
             table.insert(name.to_owned(), value.into());
         }

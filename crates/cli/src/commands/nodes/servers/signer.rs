@@ -1,8 +1,8 @@
-//! Decides which key must have signed the packages, verifies their signature, and remembers the key.
+//! Decides which key must have signed the packages, verifies their signature, and saves the key.
 //!
-//! The first key is trusted on first use. It is stored on the machines, so that the same key is required
-//! whichever computer an admin uses. This computer also stores it in `signers.toml`, for when no existing
-//! node can provide it.
+//! The signing key is trusted on first use. It is then stored on the machines, so that the same key is
+//! required whichever computer an admin uses. The admin's computer also stores the key in `signers.toml`, as
+//! a fallback for when none of the machines has a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -39,7 +39,7 @@ pub(super) struct Signer(String);
 
 /// The rules for accepting a package signature, from the flags and the previously saved keys.
 pub(super) struct Trust {
-    /// The text of `--signer`.
+    /// The key passed with `--signer`, or the content of the file that the flag names.
     given: Option<String>,
     /// The previously saved keys. There is more than one only if the machines disagree, for example after an
     /// interrupted key change.
@@ -59,7 +59,7 @@ pub(super) enum Proof {
 }
 
 impl SignerArgs {
-    /// Returns the key from `--signer`, or else the one that this computer remembers.
+    /// Returns the key from `--signer`. Without that flag, returns the key saved on this computer.
     pub(super) fn given_or_saved(&self, console: &mut Console) -> Result<Option<Signer>, Failure> {
         match self.read_key(console)? {
             Some((_, signer)) => Ok(Some(signer)),
@@ -67,7 +67,8 @@ impl SignerArgs {
         }
     }
 
-    /// Returns the text of `--signer`, and the key in it.
+    /// Reads the value of `--signer`, which is either a public key or the path of a key file. Returns the raw
+    /// text and the parsed key.
     fn read_key(&self, console: &mut Console) -> Result<Option<(String, Signer)>, Failure> {
         let text = match &self.signer {
             Some(key) if key.contains(" AAAA") => key.clone(),
@@ -193,13 +194,13 @@ impl Signer {
         words.windows(2).find(is_key).map(|pair| Self(pair.join(" ")))
     }
 
-    /// Returns the key that this computer has saved for the current context.
+    /// Returns the key that this computer has saved for the current CLI context (the selected cluster).
     fn load(settings: &Settings) -> Result<Option<Self>, Failure> {
         let mut saved: BTreeMap<String, String> = load_contexts(&path(settings))?;
         Ok(saved.remove(&settings.context().value).map(Self))
     }
 
-    /// Saves the key on this computer, for the current context.
+    /// Saves the key on this computer, for the current CLI context (the selected cluster).
     pub(super) fn save(&self, settings: &Settings) -> Result<(), Failure> {
         let mut saved: BTreeMap<String, String> = load_contexts(&path(settings))?;
         saved.insert(settings.context().value, self.0.clone());

@@ -54,13 +54,13 @@ pub(super) struct Target {
 #[derive(Default)]
 pub(super) struct Reply {
     values: Vec<(String, String)>,
-    /// The last output lines that were not key-value pairs, such as those from a login script or a forced
-    /// command.
+    /// The last output lines that were not key-value pairs. They may come from a login script, or from a
+    /// command that sshd is configured to run instead of the step (`ForceCommand`).
     printed: VecDeque<String>,
 }
 
 enum Privilege {
-    /// The steps run as the user who logs in.
+    /// The steps run as the SSH login user, without sudo.
     Own,
     Sudo,
     SudoWithPassword(String),
@@ -71,8 +71,9 @@ pub(super) struct Ssh {
     /// The arguments passed to every `ssh` invocation. The last one is the destination.
     arguments: Vec<String>,
     privilege: Privilege,
-    /// Holds the control socket through which all steps share one connection. The user then authenticates once, and
-    /// does not hit a firewall's rate limit. `None` on Windows, whose OpenSSH cannot share connections.
+    /// The directory of the SSH control socket, through which all steps share one connection. Sharing lets
+    /// the user authenticate only once, and avoids a firewall's limit on new connections. `None` on Windows,
+    /// whose OpenSSH cannot share connections.
     socket_dir: Option<TempDir>,
 }
 
@@ -132,9 +133,10 @@ impl Reply {
 }
 
 impl Ssh {
-    /// Logs in, and determines how to become root. Also returns the reply of the step `identify`.
+    /// Logs in, and determines how to become root. Also returns the output of the remote function `identify`.
     pub(super) async fn connect(console: &mut Console, target: Target) -> Result<(Self, Reply), Failure> {
-        // Use /tmp, because a socket's path must be short, and the temporary directory on macOS has a long one.
+        // Create the socket in /tmp, because socket paths have a length limit and the default temporary
+        // directory on macOS has a long path.
         let socket_dir = if cfg!(unix) { tempfile::tempdir_in("/tmp").ok() } else { None };
         let mut with_defaults = target.clone();
         let mut add_options = |text: &str| with_defaults.options.extend(text.split(' ').map(str::to_owned));
@@ -222,9 +224,9 @@ impl Ssh {
         }
     }
 
-    /// Builds an `ssh` command that calls a remote function as root without taking the step lock, so steps
-    /// can run at the same time. Also returns the script that the caller must first write to the command's
-    /// stdin.
+    /// Builds an `ssh` command that calls a remote shell function as root. Unlike `run`, it does not take the
+    /// lock that serializes steps, so the function can run alongside them. Also returns the script that the
+    /// caller must first write to the command's stdin.
     pub(super) fn command(&self, words: &[&str]) -> Result<(Command, String), Failure> {
         Ok(self.shell(&script_for(words)?))
     }
@@ -248,7 +250,8 @@ impl Ssh {
 
     async fn send(&self, script: &str, input: &[u8]) -> Result<Reply, Failure> {
         let (mut command, script) = self.shell(script);
-        // Send stderr to a file, because the shared connection would keep a pipe open after the command exits.
+        // Send stderr to a file instead of a pipe. The shared SSH connection outlives this command and would
+        // keep the pipe open, so reading it would block.
         let mut errors = tempfile::tempfile()?;
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors.try_clone()?).spawn();
         let mut child =
@@ -259,7 +262,8 @@ impl Ssh {
             stdin.write_all(input).await?;
             stdin.flush().await
         };
-        // Ignore write errors, because the exit code reports their cause.
+        // Ignore errors from writing to stdin. A write fails if ssh exits early, and the exit status then
+        // explains why.
         let (_, reply) = tokio::join!(write, self.read_reply(stdout));
         let status = child.wait().await?;
         if status.success() {
@@ -314,13 +318,13 @@ impl Drop for Ssh {
     }
 }
 
-/// Returns the key and the value of a line that a step has sent.
+/// Parses an output line of a remote step, in the form `temps: KEY VALUE`.
 pub(super) fn parse_line(line: &str) -> Option<(&str, &str)> {
     line.split_once("temps: ").and_then(|(_, rest)| rest.split_once(' '))
 }
 
-/// Builds the script that runs `words`. The script is sent over stdin, so that secrets in the arguments do
-/// not appear in the machine's process list.
+/// Builds the script that calls a remote function. `words` holds the function's name and arguments. The
+/// script is sent over stdin, so that secrets in the arguments do not appear in the machine's process list.
 fn script_for(words: &[&str]) -> Result<String, Failure> {
     let call = shlex::try_join(words.iter().copied()).map_err(Failure::usage)?;
     // Wrap the call in braces, so that the shell does not run a partial command if the connection breaks.

@@ -45,7 +45,7 @@ pub struct UpgradeArgs {
     /// check the applications on each node
     #[arg(long)]
     force: bool,
-    /// Allow a version that is older than the installed one
+    /// How long to wait for each node to become healthy
     #[arg(long)]
     downgrade: bool,
     /// How long to wait for each node
@@ -113,9 +113,11 @@ async fn upgrade(console: &mut Console, args: UpgradeArgs) -> Result<Code, Failu
     console.print_result(&result, &conclusion(&upgrade.cluster, &version).await?)
 }
 
-/// Sorts the nodes into upgrade order. An interrupted upgrade comes first. The leader comes last, so that leadership
-/// changes only once. Nodes with a database's primary come late, so that a bad package fails elsewhere first: a primary
-/// stops taking writes if its node's server stays down.
+/// Sorts the nodes into upgrade order. A node whose upgrade was interrupted comes first. The leader comes
+/// last, so that leadership changes only once.
+///
+/// Nodes that host a database primary come just before the leader, so that a bad package fails on another
+/// node first. A primary stops accepting writes if the Temps server on its node stays down.
 async fn sort(members: &mut [&Member], cluster: &Client) -> Result<(), Failure> {
     let status = api::status(cluster).await?;
     let copies = health::databases(cluster, &status).await?.into_iter().flat_map(|database| database.copies);

@@ -15,13 +15,14 @@ use super::plan::NewNode;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Adds a warning to the findings of `doctor` for each machine with a closed port. This is only a warning,
-/// because a firewall may deliberately admit only a load balancer or a private network.
+/// Adds a warning to the `doctor` results in `findings` for each machine whose port 80 or 443 is unreachable.
+/// A closed port is not an error, because a firewall may deliberately admit only a load balancer or a private
+/// network.
 pub(super) async fn check_ports(nodes: &[NewNode], findings: &mut Vec<Diagnosis>) {
     let check = async |NewNode { machine, .. }: &NewNode| {
         let mut hosts: Vec<_> = machine.network.public.iter().map(IpAddr::to_string).collect();
         hosts.extend(hosts.is_empty().then(|| machine.host.clone()));
-        // Skip a port if the machine's `server.toml` moves that listener to another port.
+        // Check ports 80 and 443, except where the machine's `server.toml` configures a different port.
         let ports = [("edge.http", 80), ("edge.https", 443)];
         let ports: Vec<_> = ports
             .iter()

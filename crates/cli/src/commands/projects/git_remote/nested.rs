@@ -34,14 +34,15 @@ pub(super) fn push(
         submodule_dirs: submodule_git_dirs(Path::new(".")),
     };
     let with_pattern = use_tag_pattern(refspecs);
-    // Do not flatten tags if there are many and this clone has no submodules or LFS files to inline, because
-    // searching thousands of commits is slow.
+    // Flattening creates an extra commit that inlines a ref's submodule and LFS files. Skip it for a large
+    // set of tags if this clone has no such files, because searching thousands of commits is slow.
     let flattens_tags = with_pattern.is_none() || !stores.submodule_dirs.is_empty() || has_lfs_files();
     let mut extra_refspecs = Vec::new();
     for refspec in refspecs {
         let (src, dst) = refspec.trim_start_matches('+').rsplit_once(':').unwrap_or((refspec, ""));
-        // The node can see that `master` is behind `main` only if it has both commits. It records no ref with
-        // this prefix.
+        // If the other default branch (`main` or `master`) is ahead of this one, push its commit too. The
+        // node needs both commits to detect that this branch is behind. It does not store refs with this
+        // prefix.
         if let Some(hash) = remote_refs.default_branch_ahead(src, dst) {
             extra_refspecs.push(format!("+{hash}:{FILES_REF_PREFIX}ahead/{dst}"));
         }

@@ -20,12 +20,12 @@ use crate::commands::{Console, databases};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
 
-/// Returns whether applying the remedy changes the cluster.
+/// Returns whether this setup step changes the cluster, by creating a database or setting a variable.
 pub(super) fn is_in_cluster(remedy: &Remedy) -> bool {
     remedy.creates_value() || matches!(remedy, Remedy::Value { .. })
 }
 
-/// Applies the remedies that change the cluster, and returns the names of the variables that have a value
+/// Performs the setup steps that change the cluster. Returns the names of the variables that have a value
 /// afterwards.
 pub(super) async fn run(
     console: &mut Console,
@@ -98,7 +98,8 @@ pub(super) async fn run(
             Remedy::Setting(_) | Remedy::Advice(_) => {}
         }
     }
-    // Fetch the names again, so that a value that somebody set during the questions is not overwritten.
+    // Fetch the variable names again, to avoid overwriting a value that somebody else set while the user was
+    // answering the prompts.
     names = application.variable_names(&client).await?;
     secrets.retain(|secret| names.insert(secret.name.clone()));
     if !secrets.is_empty() {

@@ -129,8 +129,9 @@ impl Position {
         let mut new_count = 0;
         while let Some(line) = lines.message().await.map_err(ClientError::from)? {
             if line.stream == LogStream::Notice.as_str() {
-                // Do not advance the position for a notice. Its timestamp is the time of the read, not that of a
-                // log line.
+                // Do not advance the log position for a notice, which is a message from Temps rather than job
+                // output. A notice is stamped with the time of the read, so advancing to it could skip log
+                // lines.
                 screen.note(&escape(&String::from_utf8_lossy(&line.text)));
             } else if !repeated.skips(&line) {
                 new_count += 1;

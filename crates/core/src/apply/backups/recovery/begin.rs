@@ -87,8 +87,8 @@ impl ApplyContext<'_> {
     pub(super) fn begin_restores(&mut self, data: &DataRecovery) {
         self.state.nodes.update_where(|_| true, |node| node.artifacts = Arc::new(data.images.clone()));
         // Skip far ahead in the environment IDs, so that a new environment cannot get an old volume's data.
-        // Volume names contain the ID. The lost cluster or a rehearsal may have used the next IDs, and left
-        // such volumes on a machine that joins this cluster.
+        // Volume names contain the environment ID. The lost cluster or a recovery rehearsal may already have
+        // used the next IDs, and left volumes with those names on a machine that later joins this cluster.
         self.state.last_ids.environment = self.state.last_ids.environment.max(self.wall_time / 1_000);
         for id in self.state.databases.values().filter(|d| !d.is_removed).map(|d| d.id).collect::<Vec<_>>() {
             self.restore_database_in_place(id);
@@ -96,12 +96,13 @@ impl ApplyContext<'_> {
         if data.is_rehearsal {
             self.stop_workers();
             // Discard the previews, so that the rehearsal does not run their cleanup commands when they
-            // expire. The real cluster still uses what those commands would delete.
+            // expire. Those commands would delete resources that the real cluster still uses.
             self.previews().into_iter().for_each(|id| self.discard_environment(id));
         }
     }
 
-    /// Removes everything that would let a rehearsal act on behalf of the real cluster.
+    /// Removes the settings that would let a recovery rehearsal act on behalf of the real cluster, such as
+    /// public addresses, repositories, notification channels and certificate orders.
     fn cut_outside_connections(&mut self) {
         let state = &mut *self.state;
         state.addresses.clear();
@@ -117,8 +118,9 @@ impl ApplyContext<'_> {
     fn stop_workers(&mut self) {
         for id in self.state.environments.keys().copied().collect::<Vec<_>>() {
             let release = self.state.release(self.state.environments.get(&id).and_then(|e| e.current));
-            // Do not stop a release with a single process that other applications may connect to, such as a
-            // Redis image. It is a server, even if it declares no port.
+            // Do not stop a release that has a single process and allows connections from other applications,
+            // such as a Redis image. That process is a server rather than a worker, even if it declares no
+            // port.
             let is_server = |spec: &Spec| !spec.network.allow.is_empty() && spec.processes.len() == 1;
             let processes =
                 release.filter(|r| !is_server(&r.spec)).into_iter().flat_map(|r| &r.spec.processes);

@@ -9,12 +9,12 @@ use crate::model::{
 use crate::nodes::outage;
 use crate::{recovery, volumes};
 
-/// Maximum number of concurrent volume restores. More would only compete for the same disk and network, and each
-/// needs memory.
+/// Maximum number of concurrent volume restores. More would not be faster, because they share the same disk
+/// and network, and they would use more memory.
 const MAX_RESTORES: usize = 2;
 
 impl ApplyContext<'_> {
-    /// Runs after every change.
+    /// Advances the recovery of each unfinished application. Runs after every change to the cluster state.
     pub(in crate::apply) fn advance_recovery(&mut self) {
         let Some(record) = self.state.last_recovery.clone() else { return };
         for (id, application) in
@@ -55,8 +55,8 @@ impl ApplyContext<'_> {
             return snapshot
                 .map_or(RecoveredVolumes::GivenUp, |snapshot| RecoveredVolumes::Restored(snapshot.taken_at));
         }
-        // If the restore cannot begin, it is tried again after the next change. Meanwhile, the recovery's report
-        // shows the reason.
+        // Ignore an error from starting the restore, because the next state change retries it. Meanwhile, the
+        // recovery report shows users why the restore has not started.
         if last_restore.is_none()
             && volumes::tasks(state).count() < MAX_RESTORES
             && self.begin_task(id, &recovery::RESTORE, Some(recovery::ACTOR.to_owned())).is_ok()

@@ -18,16 +18,17 @@ use crate::exit::Failure;
 /// Maximum number of applications that are checked with an HTTP request to the node's own edge proxy.
 const MAX_PAGES: usize = 10;
 
-/// Returns the faults that block an upgrade, as one sentence per subject.
+/// Returns the faults that block an upgrade. Each key names what is affected, such as a database, and its
+/// value describes the fault.
 pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>, Failure> {
     let (status, mut faults) = (api::status(cluster).await?, BTreeMap::new());
-    // Check the quorum flag directly, because nodes before 0.17 report a lost quorum as a problem that has no
-    // `kind` to recognize it by.
+    // Check the quorum flag directly. The filter on problem kinds below would miss a lost quorum on nodes
+    // before 0.17, which report it without a `kind`.
     if !status.quorum {
         faults.insert("the cluster".to_owned(), "the cluster has no quorum".to_owned());
     }
-    // Check each database copy too. A database that is being changed reports no problem, even if it has no
-    // standby that could take over.
+    // Check the databases and their copies (primary and standbys) directly. The cluster reports no problem
+    // for a database while it is being changed, even if no standby could take over.
     for database in databases(cluster, &status).await? {
         let subject = format!("the database {}", database.name);
         for copy in database.copies.iter().filter(|copy| !copy.is_healthy()) {

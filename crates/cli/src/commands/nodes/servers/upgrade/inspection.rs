@@ -46,10 +46,11 @@ pub(super) async fn inspect(
     let status = api::status(&cluster).await?;
     let format = status.version;
     for Member { machine, .. } in &mut members {
-        // Ignore a pending upgrade to a different version.
+        // Resume an interrupted upgrade only if it was installing the same version as this one.
         machine.temps.is_upgrade_pending &= machine.temps.version.as_ref() == Some(&packages.version);
     }
-    // Create a recovery key only on a terminal. On a CI runner, its only copy would be lost.
+    // Require an existing recovery key if stdin is not a terminal. The backup before the upgrade would
+    // otherwise create a key, and on a CI runner the only copy of that key would be lost.
     if status.recovery_key.is_none() && !console.screen.options.is_tty.stdin {
         problems.add("the backup needs a recovery key; run `temps cluster recovery-key`");
     }
@@ -77,7 +78,7 @@ pub(super) async fn inspect(
         }
     }
     // Skip the health check when resuming an interrupted upgrade. That upgrade may itself have caused the
-    // faults, and the command must go on so that it can revert the node.
+    // faults, and `temps nodes upgrade` must continue so that it can revert the node.
     let is_resumed = members.iter().any(|member| member.machine.temps.is_upgrade_pending);
     if !args.force && !is_resumed && members.iter().any(|member| member.needs(&packages)) {
         for fault in health::faults(&cluster).await?.values() {
@@ -107,8 +108,8 @@ async fn lock_others(
                 saved.get(&node.name).ok_or_else(|| Failure::other("its machine is not known here"))?;
             let (ssh, login) = Ssh::connect(console, args.common.ssh.update(target)).await?;
             lock.extend(&ssh, &login).await?;
-            // Run a no-op step to wait for any step that an interrupted upgrade left running. Steps run one
-            // at a time.
+            // Wait for any remote step that an interrupted upgrade left running. Steps run one at a time, so
+            // this no-op step returns only after the earlier one has finished.
             ssh.run(&["true"]).await?;
             lock.keep_open(ssh);
             Ok::<_, Failure>(())

@@ -1,8 +1,8 @@
 //! Prevents two upgrades from running at once, even from different computers.
 //!
-//! The lock is a file lock on each machine. It is not stored in the cluster, because older versions have no
-//! such lock, and because the API restarts during an upgrade. An SSH session holds the lock, so it is
-//! released when the command exits, or after a minute without a heartbeat.
+//! The lock is a file lock on each machine. It is not stored in the cluster state, because older versions do
+//! not support that and the API restarts during an upgrade. An SSH session holds the lock. The lock is
+//! released when `temps nodes upgrade` exits, or after a minute without a heartbeat.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -64,7 +64,7 @@ impl UpgradeLock {
         self.connections.push(ssh);
     }
 
-    /// Releases a machine whose inspection has failed.
+    /// Unlocks the machine at `destination`. Called when inspecting that machine has failed.
     pub(super) fn release(&mut self, destination: &str) {
         self.sessions.retain(|(machine, _)| machine != destination);
     }
