@@ -31,8 +31,8 @@ pub struct ArchiveTask {
     pub path_prefix: String,
     /// Whether the edge strips the path prefix before forwarding requests.
     pub strip_prefix: bool,
-    /// How long a home page may respond with server errors before that is reported. `None` if the log format cannot
-    /// record its status.
+    /// How long the node retries a home page that responds with server errors, before it reports the error.
+    /// If `None`, the home page is not checked, because the log format cannot record the result.
     pub warm_up: Option<Millis>,
 }
 

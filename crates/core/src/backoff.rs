@@ -1,5 +1,5 @@
-//! Exponential backoff. The results must never change, because replaying the log computes some of these
-//! delays again.
+//! Exponential backoff. The computed delays must be the same in every version of Temps, because replaying the
+//! log computes some of them again.
 
 use std::ops::{Add, Sub};
 

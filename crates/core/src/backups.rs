@@ -13,12 +13,14 @@ use crate::model::{
 use crate::workload::Workload;
 use crate::{databases, recovery, volumes};
 
-/// Delay between a change and its backup, so that further changes can share that backup.
+/// Delay between a user's change and the cluster backup that it triggers, so that further changes can share
+/// that backup.
 const CHANGE_DELAY: Millis = 5 * 60_000;
 /// Minimum time between backups that are triggered by new releases, so that several deployments in quick
 /// succession need only one backup.
 const RELEASE_SPACING: Millis = 20_000;
-/// Minimum time between any two backups. Their names have a resolution of one second, and must differ.
+/// Minimum time between any two cluster backups. It keeps their names unique, because a name contains the
+/// time in whole seconds.
 const MIN_SPACING: Millis = 2_000;
 
 #[must_use]
@@ -67,8 +69,8 @@ pub fn has_data(state: &ClusterState, destination: &str) -> bool {
 }
 
 /// Returns the destinations that need a backup of the cluster. A backup is due on schedule, and a few minutes
-/// after a user's change. It is due at once if the previous backup lacks a current key, backup location or
-/// live release.
+/// after a user's change. It is also due as soon as the recovery key, a backup location or a live release has
+/// changed. After a failed attempt, only the destination's `due_at` counts.
 #[must_use]
 pub fn due(state: &ClusterState, now: Millis, wall_now: Millis) -> Vec<(&String, &BackupDestination)> {
     let needed = LazyCell::new(|| contents(state));
@@ -102,13 +104,15 @@ fn is_outdated(
     (lacks_access || lacks_change) && age >= MIN_SPACING || lacks_release && age >= RELEASE_SPACING
 }
 
-/// Returns the contents of a destination's last backup, if the current recovery key opens it.
+/// Returns the contents of the last cluster backup in a destination, if the current recovery key can decrypt
+/// that backup.
 fn saved_contents<'a>(state: &'a ClusterState, destination: &str) -> Option<&'a BackupContents> {
     let contents = state.backup_destinations.get(destination)?.last.as_ref()?.contents.as_deref()?;
     (contents.recipient == state.recovery_key.as_ref()?.recipient).then_some(contents)
 }
 
-/// Whether a database's destination and the recovery key are enough to read its backups.
+/// Whether a database's backups can be read with only the recovery key and access to their destination. This
+/// requires a cluster backup in that destination that lists the database's current repository.
 pub(crate) fn opens_database(state: &ClusterState, database: &Database) -> bool {
     database.settings.destination.as_ref().is_some_and(|name| {
         saved_contents(state, name).is_some_and(|saved| {
@@ -118,8 +122,8 @@ pub(crate) fn opens_database(state: &ClusterState, database: &Database) -> bool 
     })
 }
 
-/// Returns a database's backup destination while the leader has yet to finish uploading the database's key or
-/// image there.
+/// Returns a database's backup destination if the leader is still uploading the database's key or image to
+/// it. Returns `None` if both are saved, or if the upload cannot proceed.
 #[must_use]
 pub fn pending_destination<'a>(state: &ClusterState, database: &'a Database) -> Option<&'a String> {
     let (name, image) = (database.settings.destination.as_ref()?, state.environments.get(&database.image)?);
@@ -132,13 +136,14 @@ pub fn pending_destination<'a>(state: &ClusterState, database: &'a Database) -> 
         .then_some(name)
 }
 
-/// Whether a destination and the recovery key are enough to restore the volumes from there.
+/// Whether the volumes can be restored with only the recovery key and access to `destination`.
 fn opens_volumes(state: &ClusterState, set: &VolumeSet, destination: &str) -> bool {
     let source = saved_contents(state, destination).and_then(|saved| saved.volumes.get(&set.id));
     source.is_some_and(|name| name == destination)
 }
 
-/// Whether a volume backup is stored at a destination's current location.
+/// Whether a volume backup is stored in `destination`, and was taken after the destination last moved to
+/// another location.
 pub(crate) fn is_stored_in(state: &ClusterState, backup: &VolumeBackup, destination: &str) -> bool {
     matches!(&backup.place, BackupPlace::Destination(name) if name == destination)
         && state

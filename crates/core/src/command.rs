@@ -178,8 +178,8 @@ pub enum Command {
     Resume {
         deployment: DeploymentId,
     },
-    /// Skips the remaining wait time of a deployment's current step and resumes the deployment. After the last
-    /// step, ends the watch period or the probation of its release.
+    /// Skips the rest of the pause after a deployment's current step, and resumes the deployment. If all
+    /// steps are done, it ends the deployment's watch period or the release's probation instead.
     Promote {
         deployment: DeploymentId,
         /// Also skip the wait times of all later steps.
@@ -235,11 +235,12 @@ pub enum Command {
     RemoveDomain {
         name: String,
     },
-    /// Changes the cluster's domain. Environments keep the addresses that they have.
+    /// Changes the cluster's domain. Environments also keep their host names under the previous domain.
     SetClusterDomain {
         name: String,
     },
-    /// Removes the default addresses under a former domain of the cluster, with their certificates.
+    /// Removes the environments' default host names under a former domain of the cluster, and the
+    /// certificates for those names.
     ForgetClusterDomain {
         name: String,
     },

@@ -10,7 +10,8 @@ use crate::model::{
     ClusterState, Environment, EnvironmentId, KeptGroup, KeptVolume, NodeId, Spec, UnsavedData,
 };
 
-/// Maximum number of paths with unsaved data that are recorded for one container.
+/// Maximum number of paths that are recorded for one container as holding unsaved data (data outside its
+/// volumes).
 pub const MAX_UNSAVED_PATHS: usize = 16;
 pub const MAX_PATH_LEN: usize = 255;
 const MAX_SUGGESTED_NAME_LEN: usize = 24;
@@ -29,8 +30,8 @@ pub fn is_within(path: &str, directory: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Whether `disposable` under `[storage]` covers a path. An entry may also use the sanitized spelling that
-/// warnings print.
+/// Whether `path` lies within an entry of the `disposable` setting under `[storage]`. An entry may be the
+/// real path, or the sanitized form that warnings print (see [`printable_path`]).
 #[must_use]
 pub fn is_disposable(disposable: &BTreeSet<String>, path: &str) -> bool {
     disposable.iter().any(|entry| is_within(path, entry) || is_within(&printable_path(path), entry))

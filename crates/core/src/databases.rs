@@ -33,8 +33,8 @@ pub const SOCKET_MOUNT: &str = "/run/temps";
 /// The program in the image that runs each part.
 pub const PROGRAM: &str = "temps-database";
 
-/// Version of the protocol (instructions and reports) between Temps and a database's containers. A database
-/// keeps the version of its image until it is updated.
+/// Version of the protocol (instructions and reports) between Temps and a database's containers. An existing
+/// database keeps using the protocol version of its image until the database is updated.
 pub const PROTOCOL: u16 = 1;
 
 /// The name of the application's role, and of its database in PostgreSQL.
@@ -46,7 +46,8 @@ pub const IN_CLUSTER: &str = "cluster";
 /// The name of [`Database::image`].
 pub const IMAGE_ENVIRONMENT: &str = "image";
 
-/// Sent after an imported dump, to distinguish its end from a broken connection.
+/// Marker that is sent after the dump in a database import, so that the receiver can tell a complete dump
+/// from a broken connection.
 pub const END_OF_DUMP: &[u8] = b"\0end of the dump\0";
 
 impl Database {
@@ -146,13 +147,15 @@ impl<'a> DatabaseView<'a> {
         self.store.reports.get(&part.to_string())
     }
 
-    /// Whether a part has reported that its image speaks the current [`PROTOCOL`].
+    /// Whether a part of the database, such as a copy or a pool, has reported that its image supports the
+    /// current [`PROTOCOL`].
     #[must_use]
     pub fn speaks_protocol(self, part: DatabasePart) -> bool {
         self.report(part).is_some_and(|report| report.protocol >= PROTOCOL)
     }
 
-    /// Whether every copy that has reported speaks the current [`PROTOCOL`], so that any later primary does too.
+    /// Whether at least one copy has reported its protocol version, and all that have reported support the
+    /// current [`PROTOCOL`]. If so, the primary will still support it after a failover.
     #[must_use]
     pub fn has_current_copies(self) -> bool {
         let copies = self.database.copies.keys().map(|id| DatabasePart::Copy(*id));
@@ -160,8 +163,8 @@ impl<'a> DatabaseView<'a> {
         reported.peek().is_some() && reported.all(|copy| self.speaks_protocol(copy))
     }
 
-    /// Returns the backup repository that the database was recovered from. Returns `None` once the new
-    /// repository has a restorable backup.
+    /// Returns the backup repository that the database was recovered from. A recovery starts a new
+    /// repository, and this returns `None` once that new repository has a restorable backup.
     pub(crate) fn unreplaced_repository(self) -> Option<&'a FormerRepository> {
         let origin = self.database.origin.as_ref().filter(|origin| origin.id == self.database.id)?;
         self.database

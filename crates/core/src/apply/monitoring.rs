@@ -1,4 +1,5 @@
-//! Records outages, waits and problems, and queues their notifications.
+//! Records outages, problems and [waits](crate::waits) (reasons why something cannot run yet), and queues
+//! their notifications.
 
 pub(super) mod notify;
 pub(super) mod outages;

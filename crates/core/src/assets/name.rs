@@ -1,7 +1,8 @@
 //! Determines from a URL path what kind of asset it names, and whether the file name contains a content hash.
 
-/// URL directories that frameworks use only for versioned build output. `project/detect/nginx.rs` has a
-/// stricter pattern for the same directories, because it lets browsers cache the files that match.
+/// URL directories that frameworks use only for versioned build output. `project/detect/nginx.rs` matches the
+/// same directories with a stricter pattern, because the nginx configuration lets browsers cache every
+/// matching file.
 const BUILD_OUTPUT_DIRS: [&str; 4] = ["/_next/static/", "/_nuxt/", "/_app/immutable/", "/_astro/"];
 
 /// Minimum length of the content hashes that bundlers generate (Vite, Rollup, esbuild, Parcel, Propshaft).

@@ -12,7 +12,7 @@ use crate::model::{ActorKind, AuditEntry, AuditLog, AuditOutcome, AuditShare, DA
 use crate::version::LogFormat;
 
 const MAX_SHARE: usize = 1_000;
-/// Shares with at most this many entries count as equally large when choosing which share to prune.
+/// When choosing which share to prune, all shares with at most this many entries count as equally large.
 const SMALL_SHARE: usize = 100;
 const MAX_OLDER_ENTRIES: usize = 20_000;
 /// Entries older than this are pruned first, so that long-gone actors do not use up the space for new ones.
@@ -76,7 +76,8 @@ impl AuditLog {
 }
 
 fn share_key(entry: &AuditEntry) -> String {
-    // Count all refused nodes as one actor, because a joining machine can choose any name.
+    // Treat all refused requests from nodes as one actor. A joining machine can choose any name, so it could
+    // otherwise create any number of shares.
     if entry.kind == ActorKind::Node && entry.outcome != AuditOutcome::Done {
         return "refused nodes".to_owned();
     }

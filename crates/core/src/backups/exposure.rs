@@ -89,8 +89,8 @@ fn of_settings(state: &ClusterState) -> Exposure {
     }
 }
 
-/// Returns one row for all images. If only some are saved off-site, each environment with unsaved images gets its own
-/// row.
+/// Returns the exposure of the images. That is a single row if all images, or none, are saved off-site. If
+/// only some are saved, each environment with unsaved images gets its own row.
 fn of_images(state: &ClusterState) -> Vec<Exposure> {
     let single_copies = state.nodes.keys().flat_map(|node| releases_only_on(state, *node));
     let endangered: Vec<_> =

@@ -1,5 +1,5 @@
 //! Decides which images each backup destination must store, so that a recovery needs no source code, registry
-//! or build. The bundles of local processes count as images.
+//! or build. "Image" here includes the code bundles of applications that run without containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,15 +27,16 @@ pub(crate) fn destinations_of(state: &ClusterState, environment: &Environment) -
         .filter(|d| d.image == environment.id || d.links.contains_key(&environment.id));
     let of_databases = databases.filter_map(|database| database.settings.destination.clone());
     let of_volumes = state.volumes.get(&environment.id).and_then(|set| restore_source(state, set));
-    // Use the volumes' destination only if its last backup showed that it can be listed. Any deployer can name a
-    // write-only destination in temps.toml, and image uploads would fail there.
+    // Use the volumes' destination only if the last cluster backup there could be read back. Any deployer can
+    // name a write-only destination in temps.toml, and image uploads would fail there.
     let last_backup = |name: &String| state.backup_destinations.get(name)?.last.as_ref();
     let of_volumes = of_volumes.filter(|name| last_backup(name).is_some_and(|backup| !backup.is_write_only));
     of_databases.chain(of_volumes).chain(default_destination(state).cloned()).collect()
 }
 
-/// Whether a recovery needs an environment's images. False for the parts of a database, because their image
-/// belongs to the database's image environment.
+/// Whether a recovery needs an environment's images. False for previews and for environments that are being
+/// removed. Also false for a database's parts (such as its copies), because their shared image is saved with
+/// the database's `image` environment.
 pub(crate) fn is_recoverable(state: &ClusterState, environment: &Environment) -> bool {
     environment.preview.is_none()
         && !matches!(environment.status, EnvironmentStatus::Removing { .. })
@@ -61,7 +62,7 @@ pub(crate) fn releases_of<'a>(
     live.into_iter().chain(state.release(previous))
 }
 
-/// Returns the images that a recovery looks for, those of live releases first.
+/// Returns the images that a cluster recovery tries to restore. The images of live releases come first.
 #[must_use]
 pub fn for_recovery(state: &ClusterState) -> Vec<&Artifact> {
     in_order(state, state.environments.values().filter(|e| is_recoverable(state, e)))
@@ -97,7 +98,8 @@ fn in_order<'a>(
     artifacts.filter(|artifact| digests.insert(&artifact.digest)).collect()
 }
 
-/// Whether a destination and the recovery key are enough to run an environment's live release, and to roll it back.
+/// Whether an environment's live release and its rollback target can be restored with only the recovery key
+/// and access to `destination`.
 pub(crate) fn are_saved_in(state: &ClusterState, environment: &Environment, destination: &str) -> bool {
     let Some(contents) = saved_contents(state, destination) else { return false };
     let Some(saved) = state.backup_destinations.get(destination).map(|d| &d.images.saved) else {
@@ -121,8 +123,8 @@ pub(crate) fn is_any_missing(state: &ClusterState, destination: &str) -> bool {
     })
 }
 
-/// Drops the images that have not been needed for [`RETENTION`]. `last_backup_at` is the time of the cluster's newest
-/// backup in the destination, on the cluster clock.
+/// Removes the images that have not been needed for [`RETENTION`] from `saved`. `last_backup_at` is the time
+/// of the newest cluster backup in the destination, on the cluster clock.
 pub(crate) fn expire(
     state: &ClusterState,
     destination: &str,
@@ -131,7 +133,8 @@ pub(crate) fn expire(
 ) {
     let digests: BTreeSet<_> =
         needed(state, destination).into_iter().map(|artifact| &artifact.digest).collect();
-    // Keep the images of the last good backup while newer ones fail, because a recovery would use that backup.
+    // While cluster backups are failing, keep the images that the last successful backup needs, because a
+    // recovery would use that backup.
     let is_failing = state.backup_destinations.get(destination).is_some_and(|d| d.failure.is_some());
     saved.retain(|digest, image| {
         let predates_backup = image.unneeded_since.is_some_and(|since| Some(since) < last_backup_at);

@@ -85,8 +85,8 @@ impl BackupStatus {
     #[must_use]
     pub fn describe(&self, state: &ClusterState, fault: &BackupFault) -> String {
         let backups = match &self.subject {
-            // Name the images only for an overdue backup. For a failed backup, the error text already names
-            // them.
+            // Mention images only if their backup is overdue. If it has failed, the error text already says
+            // that it is about images.
             BackupSubject::Images(name) if matches!(fault, BackupFault::Overdue(_)) => {
                 format!("the backups of images to {name}")
             }
@@ -167,7 +167,7 @@ fn of_volumes(state: &ClusterState, set: &VolumeSet, clocks: &Clocks) -> Option<
         }
         None => next_time.ok().flatten().map_or(0, |due_at| clocks.wall_now.saturating_sub(due_at)),
     };
-    // A running task is never overdue, because it fails at its own time limit.
+    // The backup is not overdue while a volume task is running, because the task has its own timeout.
     let is_expected = set.task.is_none() && set.current().next().is_some();
     let delay = if is_expected { delay } else { 0 };
     Some(BackupStatus { subject: BackupSubject::Volumes(set.id), last_success, failure, delay })
@@ -178,7 +178,8 @@ fn of_database(view: DatabaseView<'_>, clocks: &Clocks) -> Option<BackupStatus> 
     if database.is_removed || database.settings.is_cache {
         return None;
     }
-    // These intervals must match the backup schedule of the program in the database's image.
+    // These intervals must match the backup schedule of `temps-database`, the program in the database's
+    // image.
     let (subject, interval) = match database.settings.engine {
         DatabaseEngine::Postgres => (BackupSubject::Postgres(database.id), DAY),
         DatabaseEngine::Valkey => (BackupSubject::Valkey(database.id), HOUR),
@@ -199,8 +200,8 @@ fn of_database(view: DatabaseView<'_>, clocks: &Clocks) -> Option<BackupStatus> 
     })
 }
 
-/// Returns when a database's first backup became due, on the cluster clock. That is when it had both its primary and
-/// its current repository.
+/// Returns when a database's first backup became due, on the cluster clock. That is the time from which the
+/// database has had both its current primary and its current backup repository.
 fn first_due_at(view: DatabaseView<'_>) -> Option<Millis> {
     let primary = view.database.copies.get(&view.database.primary()?)?;
     let release = view.environment(DatabasePart::Backups).and_then(|e| view.state.release(e.current));

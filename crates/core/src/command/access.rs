@@ -90,19 +90,19 @@ pub enum Access {
     SecondFactor(SecondFactorCommand),
 }
 
-/// A command that enrols, uses or requires a second factor. The proposing node has already verified any TOTP
-/// code.
+/// A command for two-factor authentication. If the user entered a TOTP code, the node that proposes the
+/// command has already verified it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SecondFactorCommand {
     /// Sets a user's second factor, and replaces all of their sessions with a new one.
     Enrol {
-        /// The TOTP key, encrypted with the cluster's seal.
+        /// The TOTP key, encrypted with the cluster's key for stored secrets (the seal).
         key: Redacted,
         sign_in: CodeSignIn,
     },
     SignIn(CodeSignIn),
-    /// Counts a wrong code from somebody who knows the user's password.
+    /// Counts a wrong TOTP code that was entered after the correct password.
     WrongCode {
         user: UserId,
     },

@@ -16,15 +16,15 @@ pub enum Action {
     Begin { deployment: DeploymentId },
     /// Assigns a deployment's image build to a node.
     Build { deployment: DeploymentId, node: NodeId },
-    /// Runs a deployment's release command once, on the given node. If the command has a rehearsal or a lock
-    /// guard, the planner also uses this action to start each of those stages first.
+    /// Runs a deployment's release command once, on the given node. The planner also uses this action to
+    /// start the stages that may come first: the rehearsal and the setup of the lock guard.
     RunReleaseCommand { deployment: DeploymentId, node: NodeId },
     /// Tells the lock guard to close the database sessions of a release command that has timed out. The
     /// deployment fails afterwards.
     CloseReleaseCommand { deployment: DeploymentId },
     /// Runs the deployment's smoke test inside the given instance.
     StartSmokeTest { instance: InstanceId },
-    /// Starts a job's waiting run.
+    /// Starts the queued run of a job on the given node.
     StartJob { environment: EnvironmentId, job: String, release: ReleaseId, node: NodeId },
     /// Changes a managed database.
     Database { database: ProjectId, step: DatabaseStep },
@@ -77,12 +77,13 @@ pub enum Action {
     Judge { release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause> },
     /// Makes `to` the current release, on probation, because `from` has failed.
     Retarget { from: ReleaseId, to: ReleaseId, change: TargetChange, cause: Cause },
-    /// Stores the record of a [wait](crate::waits), or deletes it if `record` is `None`.
+    /// Stores the record of what `subject` is [waiting for](crate::waits), or deletes the record if `record`
+    /// is `None`.
     RecordWait {
         subject: WaitSubject,
         record: Option<WaitRecord>,
-        /// The lines of the notification to send. Empty if no notification is due. The notification about the
-        /// end of a problem has a single line, which names what was blocked.
+        /// The lines of the notification to send, or empty if none is due. When a wait that was reported as a
+        /// problem ends, this is a single line that names what was blocked.
         report: Vec<String>,
     },
     /// Puts an idle preview to sleep. The preview runs no instances until it receives a request.

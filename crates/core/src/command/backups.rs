@@ -31,8 +31,8 @@ pub enum BackupCommand {
     /// Records the leader's progress in saving images to a destination.
     Images {
         name: String,
-        /// The destination's `located_at` when the leader began the work. The command is ignored if the
-        /// destination has moved since.
+        /// The destination's `located_at` when the leader began to save the images. The command is ignored if
+        /// the destination has moved to another location since then.
         located_at: Option<Millis>,
         report: ImageReport,
     },
@@ -42,7 +42,7 @@ pub enum BackupCommand {
 #[serde(rename_all = "snake_case")]
 pub enum ImageReport {
     Saved(Artifact),
-    /// The saved image with this digest is incomplete in the destination.
+    /// The destination's copy of the image with this digest is incomplete.
     Damaged(String),
     /// The leader has uploaded the Debian package of its Temps version, or checked that the destination has
     /// it.

@@ -35,7 +35,8 @@ pub enum DatabaseRequest {
     Backup,
     /// Records in the audit log that the password was shown.
     ShowUrl,
-    /// Like `ShowUrl`, but also creates a login for the role if it has none.
+    /// Records in the audit log that a role's URL was shown. Also creates a login for the role if it has
+    /// none.
     ShowRoleUrl(DatabaseRole),
     /// Replaces the passwords of all URLs.
     Rotate {
@@ -137,7 +138,7 @@ pub enum DatabaseStep {
 }
 
 impl DatabaseRequest {
-    /// Returns the link that the request adds.
+    /// Returns the link between the database and an application that this request adds, if any.
     pub(crate) fn link(&self) -> Option<&DatabaseLink> {
         if let Self::Create(new) = self {
             return new.link.as_ref().map(|new| &new.link);

@@ -16,7 +16,7 @@ pub enum JobCommand {
         after: Millis,
         /// The newest due time, on the wall clock.
         due_at: Millis,
-        /// Number of due times that were skipped before the newest one. Counting stops at a limit.
+        /// Number of scheduled times before `due_at` that were skipped. The count is capped.
         skipped_count: u64,
     },
     /// Moves a schedule back to the current time, after a wrong clock had advanced it into the future. See

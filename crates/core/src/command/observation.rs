@@ -117,7 +117,8 @@ pub enum Observation {
         /// The fraction of recent requests that failed. `None` once the failures have ended.
         failures: Option<Ratio>,
     },
-    /// A worker's recent error lines, during a deployment of its environment.
+    /// The error lines that a worker has recently logged. Reported during a deployment of the worker's
+    /// environment.
     ErrorLines { deployment: DeploymentId, instance: InstanceId, lines: ErrorLines },
     /// An environment's traffic at this node's edge in the period before a deployment began.
     #[serde(rename = "past")]

@@ -287,8 +287,8 @@ fn database_row(request: &DatabaseRequest) -> Row<'_> {
     }
 }
 
-/// Returns the table row for a write to a database's store. Even a write that is marked `Valid` makes the
-/// pending plan stale if it changes a role or a session.
+/// Returns the table row for a write to a database's store. A write that is marked `Valid` still makes the
+/// pending plan stale if it changes the `Database` record, such as a copy's role or session.
 fn store_row(write: &StoreWrite) -> Row<'_> {
     match write {
         StoreWrite::Migration(_) => (FORMAT_0_16, Stale, Idempotent, Unguarded),

@@ -88,8 +88,8 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Truncates the message to limit the size of the state. A message may quote a whole request, and the
-    /// state keeps thousands of receipts.
+    /// Truncates the rejection's message to limit the size of the cluster state. The state caches the results
+    /// of thousands of commands, and a message may quote a whole request.
     pub(crate) fn shortened(mut self) -> Self {
         const MAX_CHARS: usize = 4_000;
         match &mut self {

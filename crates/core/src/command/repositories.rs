@@ -71,8 +71,9 @@ pub enum RepositoryCommand {
     },
     /// Replaces the list of the parts of a poll that failed.
     SetProblems { project: String, problems: BTreeMap<String, String> },
-    /// Adds and removes entries of [`archived_refs`](crate::model::Repository::archived_refs). Archiving a
-    /// ref also removes it from `processed_commits`.
+    /// Adds and removes entries of [`archived_refs`](crate::model::Repository::archived_refs), the compact
+    /// record of Git refs that no longer fit into `processed_commits`. An added ref is removed from
+    /// `processed_commits`.
     ArchiveRefs { project: String, add: BTreeMap<u64, u64>, remove: BTreeSet<u64> },
     /// Records when the access token expires, in Unix milliseconds.
     SetTokenExpiry { project: String, expires_at: Millis },

@@ -37,9 +37,11 @@ pub enum VolumeCommand {
         /// Why the task cannot begin, in which case it is recorded as failed.
         refusal: Option<String>,
     },
-    /// A node has finished a stage of a task. For a backup, `result` lists all snapshots in the repository,
-    /// newest first. For other tasks, it starts with the snapshot that was saved or loaded. For a restore,
-    /// the repository's other snapshots follow.
+    /// A node has finished a stage of a volume task. The snapshots in `result` depend on the kind of task:
+    ///
+    /// - Backup: all snapshots in the repository, newest first.
+    /// - Restore: the snapshot that was saved or loaded, followed by the repository's other snapshots.
+    /// - Any other task: the snapshot that was saved or loaded comes first.
     Finished {
         environment: EnvironmentId,
         task: Index,
@@ -58,8 +60,9 @@ pub enum VolumeCommand {
         node: NodeId,
         deletion: Deletion,
     },
-    /// A user's request to copy a kept volume's data into the volume `name`. Without a name, the data goes to
-    /// the volume that is mounted at the same path.
+    /// A user's request to copy the data of a removed container (the kept volume `volume`) into the
+    /// application's volume `name`. Without a name, the data goes to the volume that is mounted at the data's
+    /// original path.
     Adopt {
         project: String,
         volume: VolumeId,
@@ -69,16 +72,17 @@ pub enum VolumeCommand {
         node: NodeId,
         report: DataReport,
     },
-    /// A user's request to change the password of the backups.
+    /// A user's request to change the password that encrypts volume backups.
     RotateKey,
-    /// A node has tried to switch all backup repositories in `place` to the password `key`.
+    /// A node has tried to switch all backup repositories in the location `place` to the password identified
+    /// by `key`.
     KeyApplied {
         key: VolumeKeyId,
         place: BackupPlace,
         failure: Option<String>,
     },
-    /// A repository uses a newer password than the state knows, because the cluster was recovered from an older
-    /// backup.
+    /// A node has found a backup repository whose password is newer than the one in the cluster state. This
+    /// happens when the cluster was recovered from a backup that predates a password change.
     KeyFound {
         key: VolumeKeyId,
     },
@@ -94,9 +98,9 @@ pub enum VolumeCommand {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataReport {
-    /// Newly found paths with unsaved data in a running container.
+    /// Newly found paths where a running container stores data outside its volumes.
     Unsaved { instance: InstanceId, places: Vec<UnsavedData> },
-    /// A kept volume is new, or its record has changed.
+    /// The node has created or updated a kept volume, which holds the data of a removed container.
     Kept(Box<KeptData>),
     /// The node has deleted a kept volume.
     Dropped(VolumeId),
@@ -105,7 +109,8 @@ pub enum DataReport {
     Presence { environment: EnvironmentId, volume: VolumeId, is_missing: bool },
 }
 
-/// Without a `node`, the cluster chooses one.
+/// A request to back up, restore or move an environment's volumes. If `node` is `None`, the cluster chooses
+/// the target node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskRequest {

@@ -10,8 +10,8 @@ use crate::volumes::prepare::DISK_RESERVE;
 pub const KEEP_DAYS: u64 = 7;
 pub const KEEP_TIME: Millis = KEEP_DAYS * DAY;
 const MAX_PER_ENVIRONMENT: usize = 20;
-/// Maximum number of [principal copies](principal_copies) per environment. The factor 4 allows for two
-/// processes with two copies of each path.
+/// Maximum number of [principal copies](principal_copies), the most valuable kept volumes, per environment.
+/// Each process has up to two of them for each path, so the factor 4 is enough for two processes.
 const MAX_PRINCIPAL_PER_ENVIRONMENT: usize = 4 * super::MAX_UNSAVED_PATHS;
 const MAX_PREVIEW_COPY_BYTES: u64 = 100_000_000;
 /// Divisor for the disk budget: kept volumes may use a quarter of the space that would be free without them.
@@ -25,7 +25,8 @@ pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> 
         all.iter().filter(|kept| kept.expires_at.is_none_or(|time| now < time)).collect();
     let principal = principal_copies(&ranked);
     let is_principal = |kept: &KeptData| principal.contains(kept.engine_name.as_str());
-    // Rank by run time, so that a crash loop cannot displace the data of a container that has served for weeks.
+    // Among otherwise equal volumes, prefer those whose container ran longest, so that a crash loop cannot
+    // displace the data of a container that has served for weeks.
     sort::by_key(&mut ranked, |kept| {
         Reverse((!kept.is_missing, is_principal(kept), kept.process.is_some(), kept.run_time))
     });
@@ -35,8 +36,8 @@ pub fn excess(all: &[KeptData], free_bytes: u64, now: Millis) -> BTreeSet<&str> 
         *count += 1;
         *count <= if is_principal(kept) { MAX_PRINCIPAL_PER_ENVIRONMENT } else { MAX_PER_ENVIRONMENT }
     });
-    // Exempt principal copies from the budget for their first day, because the same data already fitted on
-    // this disk while its container existed.
+    // Exempt principal copies from the disk budget for their first day. The disk has space for them, because
+    // it already held the same data while the container existed.
     let is_exempt = |kept: &&KeptData| {
         is_principal(kept) && kept.expires_at.is_none_or(|time| time - now > KEEP_TIME - DAY)
     };
@@ -58,14 +59,14 @@ pub fn max_copy_bytes(kept: &KeptData, free_bytes: u64) -> u64 {
     if kept.preview { bytes.min(MAX_PREVIEW_COPY_BYTES) } else { bytes }
 }
 
-/// Whether the data is from a process of a permanent environment. Such data has priority over that of previews, jobs
-/// and commands.
+/// Whether the data comes from a long-running process, such as `web`, outside a preview. Such data has
+/// priority over data from previews, jobs and one-off commands.
 fn is_lasting(kept: &KeptData) -> bool {
     !kept.preview && kept.process.is_some()
 }
 
-/// Returns the names of the principal copies. For each process and path, these are the newest copy and the
-/// copy whose container ran longest.
+/// Returns the names of the principal copies, which are the kept volumes that are deleted last. Each process
+/// and path has up to two: the newest copy, and the copy whose container ran longest.
 #[must_use]
 pub fn principal_copies<'a>(all: &[&'a KeptData]) -> BTreeSet<&'a str> {
     let mut by_path = BTreeMap::<_, Vec<&KeptData>>::new();

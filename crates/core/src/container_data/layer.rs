@@ -46,7 +46,7 @@ pub struct Changes<'a> {
 pub struct Finding {
     pub kind: UnsavedKind,
     pub path: String,
-    /// If the finding is a file, the other files that were found in its directory.
+    /// If `path` is a file, the other data files that were found in the same directory.
     pub siblings: BTreeSet<String>,
 }
 

@@ -71,8 +71,8 @@ pub(crate) fn describe_lost(path: &str, node: &str) -> String {
     )
 }
 
-/// Describes the kept volumes of one path. Once the user has adopted one of those volumes, only a later loss
-/// of data is reported.
+/// Returns the warning about the kept volumes of one path. Once the user has adopted one of those volumes, it
+/// warns only if data from a later release was lost.
 fn describe_kept(state: &ClusterState, copies: &[&KeptVolume]) -> Option<String> {
     let chosen =
         copies.iter().filter(|kept| kept.status == KeptStatus::Adopted).map(|kept| kept.data.release).max();

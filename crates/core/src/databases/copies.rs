@@ -26,7 +26,7 @@ impl<'a> DatabaseView<'a> {
         self.database.copies.keys().copied()
     }
 
-    /// Returns a copy's timeline or epoch, and its replication offset.
+    /// Returns a copy's replication position: its timeline (PostgreSQL) or epoch (Valkey), and its offset.
     #[must_use]
     pub fn position(self, copy: CopyId) -> Option<(u64, u64)> {
         match self.database.settings.engine {
@@ -67,8 +67,8 @@ impl<'a> DatabaseView<'a> {
         if is_proven { value } else { patroni::as_disconnected(&value) }
     }
 
-    /// Whether nothing outside a standby's container, such as a degraded node or a full disk, keeps the
-    /// standby from streaming from the primary.
+    /// Whether a standby is expected to be streaming from the primary. False if there is an external reason
+    /// why it cannot, such as a degraded node or a full disk.
     #[must_use]
     pub fn should_stream(self, copy: CopyId) -> bool {
         let primary_node = self.database.primary().filter(|id| *id != copy).and_then(|id| self.node(id));
@@ -190,8 +190,8 @@ impl<'a> DatabaseView<'a> {
     /// Whether a copy can stop without holding up a commit.
     pub(crate) fn is_dispensable(self, copy: CopyId) -> bool {
         let database = self.database;
-        // A Valkey standby may stop as long as the other standby is steady, because either can be promoted
-        // and either can acknowledge a write.
+        // A Valkey standby may stop as long as the other standby is streaming and is not being restarted.
+        // Either standby can be promoted, and either can acknowledge a write.
         if !database.is_postgres() && database.is_strict {
             return database.primary().is_some_and(|primary| primary != copy)
                 && database.promotable.iter().any(|id| *id != copy && self.is_steady_standby(*id));

@@ -20,8 +20,9 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
 fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {
     let database = view.database;
     let is_recent = |since: Millis, limit| now < since.saturating_add(limit);
-    // Count a copy on an unreachable node as failed, because edges notice a dead machine before its lease
-    // expires. Check the synchronous standby as well as the primary, because commits wait for the standby.
+    // Count a database copy on an unreachable node as failed, because edges notice a dead machine before the
+    // node's lease expires. Check the synchronous standby as well as the primary, because commits wait for
+    // the standby.
     let has_just_failed = |id: &CopyId| {
         let Some((copy, node)) = database.copies.get(id).zip(view.node(*id)) else { return false };
         let since = copy.since.max(node.degraded.map_or(0, |degraded| degraded.since));

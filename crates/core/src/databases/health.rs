@@ -90,8 +90,8 @@ impl DatabaseView<'_> {
         self.report(DatabasePart::Backups)?.failure.clone()
     }
 
-    /// Describes a problem with its details and its remedy. The text follows the database's name, as in "has no
-    /// primary".
+    /// Describes a problem with its details and its remedy. The caller puts the database's name in front, so
+    /// the text reads like "has no primary".
     #[must_use]
     pub fn explain(self, problem: DatabaseProblem) -> String {
         let database = self.database;
@@ -205,8 +205,8 @@ impl DatabaseView<'_> {
         self.report(DatabasePart::Copy(CopyId::FIRST))?.failure.clone()
     }
 
-    /// Lists the risks to the data. Each text follows the database's name, as in "has its backups on one machine of
-    /// the cluster only".
+    /// Lists the risks to the data. The caller puts the database's name in front, so each text reads like
+    /// "has its backups on one machine of the cluster only".
     #[must_use]
     pub fn risks(self) -> Vec<String> {
         let settings = &self.database.settings;

@@ -1,9 +1,12 @@
 //! The logins and URLs that Temps issues for a database.
 //!
-//! PostgreSQL has one password for each role. A URL therefore names a login that acts as the role, and a rotation
-//! adds a second login before it removes the first. Only the first URL of the owner names the role itself.
+//! PostgreSQL allows only one password for each role, but the old and new passwords must both work during a
+//! rotation. A URL therefore names a separate login that acts as the role. A rotation adds a new login before
+//! it removes the old one. The exception is the owner's URL before the first rotation, which names the role
+//! itself.
 //!
-//! Valkey allows several passwords, so all its URLs name one user. The password begins with its generation.
+//! Valkey allows several passwords for one user, so all its URLs name the same user. Each password begins
+//! with its generation, a number that grows with each rotation.
 
 use super::routing::POOL_PORT;
 use super::{APP_ROLE, DatabaseView};
@@ -11,7 +14,7 @@ use crate::model::{
     Database, DatabaseLink, DatabasePart, DatabaseRole, EnvironmentId, Redacted, RotationStage,
 };
 
-/// Clients that send only a password log in as this user.
+/// Valkey's default user. Clients that send only a password log in as this user.
 const VALKEY_USER: &str = "default";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +49,8 @@ impl DatabaseRole {
 }
 
 impl DatabaseLink {
-    /// Returns the name of the secret that holds a pooled link's direct URL, which bypasses the pool.
+    /// Returns the name of the secret that holds the database's direct URL, which bypasses the connection
+    /// pool. It is used if the linked application's main URL goes through the pool.
     #[must_use]
     pub fn direct_variable(&self) -> String {
         format!("{}_DIRECT", self.variable)
@@ -69,8 +73,8 @@ impl Database {
         self.links.keys().flat_map(move |id| self.links_of(*id).map(move |link| (*id, link)))
     }
 
-    /// Returns the password of the role `app` itself. Applications use it until the first rotation. After
-    /// that, it is replaced by a password that only the database's containers know.
+    /// Returns the password of the PostgreSQL role `app`. Applications log in with it until the first
+    /// rotation. After that, the role has a different password, which only the database's containers know.
     #[must_use]
     pub fn app_password(&self) -> String {
         let is_issued = *self.valid_generations().start() == 0;
@@ -187,7 +191,8 @@ impl Database {
 }
 
 impl DatabaseView<'_> {
-    /// Whether the primary and the running pools accept exactly [`Database::valid_logins`].
+    /// Whether the primary and the running connection pools have applied the latest change of logins, so that
+    /// they accept exactly [`Database::valid_logins`].
     #[must_use]
     pub fn has_applied_logins(self) -> bool {
         let has_applied = |part| {
@@ -198,7 +203,8 @@ impl DatabaseView<'_> {
         self.database.primary().map(DatabasePart::Copy).is_some_and(has_applied) && pools.all(has_applied)
     }
 
-    /// Returns a role for which a URL was issued, but which the application has not created.
+    /// Returns a PostgreSQL role for which Temps has issued a URL, but which the application has not created
+    /// yet.
     #[must_use]
     pub fn missing_role(self) -> Option<String> {
         self.report(DatabasePart::Copy(self.database.primary()?))?.missing_role.clone()

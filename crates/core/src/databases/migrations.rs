@@ -1,5 +1,6 @@
-//! Queries about the checks that databases run around a release command: the rehearsal and the lock guard.
-//! See docs/design/migrations.md.
+//! Queries about the two checks that databases run around a release command. The rehearsal first runs the
+//! command against a temporary scratch server. The lock guard watches the locks that the real run takes. See
+//! docs/design/migrations.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,14 @@ use crate::model::{
     ReleaseId,
 };
 
-/// How long a deployment waits for a primary to start or stop the lock guard. It is longer than a failover.
+/// How long a deployment waits for a database primary to start or stop the lock guard. The timeout is long
+/// enough for a failover to finish.
 pub(crate) const GUARD_TIMEOUT: Millis = 30_000;
 /// Timeout for each stage of a rehearsal. It is not configurable, because other projects may be waiting for
 /// the same scratch server.
 pub(crate) const SCRATCH_TIMEOUT: Millis = 5 * 60_000;
-/// How long a release command waits for old transactions to end. It then starts anyway, because it may not
-/// touch the tables that they have locked.
+/// How long a release command waits for old database transactions to end. After that it starts anyway,
+/// because it might not need the tables that those transactions have locked.
 pub(crate) const TRANSACTION_TIMEOUT: Millis = 60_000;
 
 #[must_use]
@@ -81,7 +83,7 @@ fn name_of(state: &ClusterState, database: ProjectId) -> &str {
     state.databases.get(&database).map_or("a removed database", |database| &database.name)
 }
 
-/// Returns when the deployment stops waiting for its [`blocker`].
+/// Returns the time at which the deployment stops waiting for its migration checks (see [`blocker`]).
 pub(crate) fn deadline(deployment: &Deployment) -> Option<Millis> {
     match deployment.open_checks() {
         Some(checks) if checks.stage.is_rehearsal() => {
@@ -106,8 +108,8 @@ pub(crate) fn must_close(state: &ClusterState, deployment: &Deployment, now: Mil
         && deployment.deadline.is_some_and(|deadline| now >= deadline)
 }
 
-/// Returns each login in the release's URLs, paired with the temporary login that the release command uses
-/// instead. The primary identifies the command's sessions by the temporary login.
+/// Returns each login in the release's database URLs, paired with the temporary login that the release
+/// command uses instead. The primary identifies the release command's sessions by the temporary login.
 #[must_use]
 pub fn logins(state: &ClusterState, database: &Database, deployment: &Deployment) -> Vec<(Login, Login)> {
     let Some(release) = state.releases.get(&deployment.to) else { return Vec::new() };
@@ -116,8 +118,8 @@ pub fn logins(state: &ClusterState, database: &Database, deployment: &Deployment
         release.variables.values().chain(release.files.values()).any(|value| value.0.contains(&credentials))
     };
     let with_replacement = |login: Login| {
-        // Derive the secret from the deployment and the role only, so that a password rotation does not end the
-        // command's sessions.
+        // Derive the temporary login from the deployment and the role only, so that a password rotation does
+        // not end the release command's sessions.
         let secret =
             database.derive(&format!("release command {} as {}", deployment.id.0, login.role.name()));
         let name = format!("temps_release_{}_{}", deployment.id.0, secret.get(..8).unwrap_or_default());
@@ -142,8 +144,8 @@ pub(crate) fn credentials_of(state: &ClusterState, instance: &Instance) -> Vec<(
         .collect()
 }
 
-/// Returns the release that is querying the database from each linked environment. The value is `None` while
-/// several releases are doing so.
+/// Returns, for each environment that is linked to the database, the release that is querying the database.
+/// The value is `None` while several releases of that environment are querying it.
 #[must_use]
 pub fn working_releases(
     state: &ClusterState,
@@ -156,7 +158,8 @@ pub fn working_releases(
 fn working_release(state: &ClusterState, environment: EnvironmentId) -> Option<ReleaseId> {
     let watched = state.active_deployment(environment).filter(|d| d.phase == Phase::Watching);
     let live = watched.map(|d| d.to).or(state.environments.get(&environment)?.current)?;
-    // Ignore instances that are kept for a quick rollback, because they get no requests.
+    // Ignore the release command's instance. Also ignore old instances that keep running for a quick
+    // rollback, because they get no requests.
     let is_idle = |i: &Instance| {
         i.process == RELEASE_PROCESS || watched.is_some() && i.desired == DesiredState::Run && !i.is_one_off()
     };

@@ -1,7 +1,9 @@
-//! The parameters of PostgreSQL that users may set, and their valid values. docs/reference/postgresql.md lists them.
+//! The PostgreSQL parameters that users may set, and their valid values. docs/reference/postgresql.md lists
+//! them.
 //!
-//! No value may keep PostgreSQL from starting, or affect replication, archiving or `pg_stat_statements`. `apply` uses this
-//! table, so a change to it needs a new log format.
+//! No allowed value may keep PostgreSQL from starting, or affect replication, archiving or
+//! `pg_stat_statements`. A change to this table needs a new log format, because log entries are validated
+//! against the table when they are applied.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +12,15 @@ use crate::model::DatabaseSettings;
 
 pub const MAX_CONNECTIONS: &str = "max_connections";
 pub const WAL_LEVEL: &str = "wal_level";
-/// Parameters whose change restarts the copies. The others only need a reload.
+/// Parameters that need a restart of the PostgreSQL servers to change. All others only need a configuration
+/// reload.
 pub const NEED_RESTART: [&str; 2] = [MAX_CONNECTIONS, WAL_LEVEL];
 
 /// Default `max_connections`. After subtracting the reserved connections and those of the database's own
 /// tools, 200 remain for applications.
 const DEFAULT_CONNECTIONS: u64 = 220;
-/// Upper limit for `max_connections`. The shared memory for connections does not shrink with a copy's memory
-/// limit, so it must fit into the smallest allowed copy.
+/// Upper limit for `max_connections`. PostgreSQL reserves shared memory for every possible connection, and
+/// that memory must fit within the smallest memory limit that a database may have.
 const CONNECTION_LIMIT: u64 = 1_000;
 const MIN_BYTES_PER_CONNECTION: u64 = 2 << 20;
 
@@ -71,7 +74,7 @@ enum Values {
     Decimal(&'static str, &'static str),
     Duration(&'static str, &'static str),
     Size(&'static str, &'static str),
-    /// A size of up to a quarter of the copy's memory.
+    /// A size of up to a quarter of the database's memory limit.
     Memory,
 }
 
@@ -79,7 +82,8 @@ pub fn names() -> impl Iterator<Item = &'static str> {
     PARAMETERS.into_iter().map(|(name, _)| name)
 }
 
-/// Applies `changes`, and checks all resulting values against `memory`, which may have changed too.
+/// Returns the parameters in `old` with `changes` applied. Validates the unchanged values too, because the
+/// memory limit `memory` may have changed.
 pub(crate) fn change(
     old: &BTreeMap<String, String>,
     changes: &BTreeMap<String, Option<String>>,

@@ -15,8 +15,8 @@ pub(in crate::apply) const WITHDRAWAL_TIMEOUT: Millis = 60_000;
 /// Drain timeout for a hung instance that must stop before its replacement can start. The timeout can be
 /// short, because the instance has already been unresponsive for longer than any request may take.
 const HUNG_DRAIN_TIMEOUT: Millis = 5_000;
-/// Drain timeout for an instance that must stop before its replacement can start, if its release fails most
-/// requests.
+/// Drain timeout for an instance that blocks the start of its replacement, when the instance's release fails
+/// most requests. The timeout is short, so that the rollback is not delayed.
 const FAILING_DRAIN_TIMEOUT: Millis = 2_000;
 
 impl ApplyContext<'_> {
@@ -74,8 +74,8 @@ impl ApplyContext<'_> {
         let environment = instance.environment;
         let node = instance.node;
         let release = instance.release;
-        // If the release is on probation, restart its watch period whenever one of its instances becomes
-        // healthy.
+        // If the instance belongs to a release that is on probation, restart the probation's watch period,
+        // because the instance has only just become healthy.
         if self.state.environments.get(&environment).is_some_and(|e| e.current == Some(release)) {
             self.extend_probation(environment);
         }
@@ -135,8 +135,8 @@ impl ApplyContext<'_> {
                     || limits(&own.spec, &instance.process).no_overlap)
         });
         // Shorten the drain only if the instance's own release allows no extra instances during a rollout (a
-        // surge of 0). If only the newer release requires the instance to stop first, give the running
-        // requests the full timeout.
+        // surge of 0). If that restriction comes from the newer release alone, requests in flight get the
+        // full timeout.
         let may_shorten = !self.format.protects_long_requests()
             || release.is_some_and(|own| limits(&own.spec, &instance.process).surge == 0);
         let timeout = if may_shorten && instance.hung && instance.observed == ObservedState::Unready {

@@ -327,8 +327,8 @@ impl ApplyContext<'_> {
         deployment.ended_at = Some(clock);
         deployment.deadline = None;
         deployment.unstored_image = None;
-        // Record an outage if the release hung, even if another release eventually answered the waiting
-        // requests.
+        // Record an outage if the new release left most of its requests unanswered. This counts even if
+        // another release answered those requests later.
         deployment.incidents.had_outage |= deployment.cause.as_deref().is_some_and(
             |cause| matches!(cause, Cause::Traffic { finding } if finding.unanswered > finding.new.total / 2),
         );

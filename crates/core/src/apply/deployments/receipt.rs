@@ -11,8 +11,8 @@ impl ApplyContext<'_> {
     }
 
     /// Records why a deployment's request counts may be incomplete: some nodes have not reported, or most
-    /// clients disconnected before the response. Counts can be missing because an edge keeps serving while
-    /// its node's server is down, but cannot report.
+    /// clients disconnected before the response. A node that has not reported may still have served requests,
+    /// because its edge keeps running while its Temps server is down.
     pub(in crate::apply) fn close_receipt(&mut self, id: DeploymentId) -> Option<()> {
         let deployment = self.state.deployments.get_mut(&id).filter(|_| self.format.has_final_reports())?;
         let index = deployment.final_reports.take().map_or(0, |request| request.index);

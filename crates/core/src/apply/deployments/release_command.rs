@@ -104,8 +104,9 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Turns off the lock guard for databases that have not responded, so that a database that is down cannot
-    /// block a deployment. The release command connects to those databases with the application's own URL.
+    /// Turns off the lock guard for databases that have not responded, so that a database outage cannot block
+    /// a deployment. The release command then connects to those databases with the application's own URL,
+    /// instead of a temporary login.
     fn drop_silent_databases(&mut self, id: DeploymentId) -> Option<()> {
         let checks = self.state.deployments.get_mut(&id)?.migration.as_mut()?;
         let mut silent = std::mem::take(&mut checks.pending);
@@ -222,7 +223,8 @@ impl ApplyContext<'_> {
         self.enter_stage(id, MigrationStage::Closing, databases)
     }
 
-    /// Records a primary's report about a rehearsal or a guarded command. Repeated and late reports are ignored.
+    /// Records a database primary's report about a release command that is being rehearsed or runs under the
+    /// lock guard. Repeated and late reports are ignored.
     pub(in crate::apply) fn record_migration_report(
         &mut self,
         database: ProjectId,
@@ -256,8 +258,8 @@ impl ApplyContext<'_> {
         } else if checks.open_transactions.insert(database, report.clone()).is_none() {
             extra_time = TRANSACTION_TIMEOUT;
         }
-        // If the rehearsal itself failed, ignore the database's objections, because they describe a partly
-        // applied migration.
+        // Ignore the database's objection to the migration if the release command failed during the
+        // rehearsal. The objection would describe a migration that was only partly applied.
         let has_failed = checks.attempt.has_failed();
         if has_failed && report.missed_rows {
             checks.attempt = RehearsalAttempt::MissedRows;

@@ -21,9 +21,9 @@ impl ApplyContext<'_> {
     ) -> ApplyResult {
         let env = self.require_environment(project, environment)?;
         let (id, current) = (env.id, env.current);
-        // If a deployment is queued or active, that is the deployment to undo. If it is itself the requested
-        // rollback, return it instead of starting another. The exception is a request that sets `secrets`,
-        // which starts a new rollback to the same target.
+        // The rollback undoes the queued or active deployment, if there is one. If that deployment is already
+        // the requested rollback, return it instead of starting another. Only a request that sets `secrets`
+        // starts a new rollback to the same target.
         let newest_deployment = self.state.queued_deployment(id).or_else(|| self.state.active_deployment(id));
         if let Some(Deployment { id, kind: DeploymentKind::Rollback { target }, cancelled_by: None, .. }) =
             newest_deployment
@@ -46,8 +46,8 @@ impl ApplyContext<'_> {
             let names: Vec<_> = targets.iter().map(ToString::to_string).collect();
             if names.is_empty() { "none".to_owned() } else { names.join(", ") }
         };
-        // Accept a deployment as the target while it is being rolled back, if its release had gone live. This
-        // lets an operator overrule an automatic rollback.
+        // Accept a deployment that is being rolled back as the target, provided that its release had gone
+        // live. This lets an operator overrule an automatic rollback.
         let is_reverting = |to| {
             let active = self.state.active_deployment(id).filter(|_| self.format.has_verdicts());
             active.is_some_and(|d| d.id == to && d.phase == Phase::Reverting && d.watch_until.is_some())
@@ -121,9 +121,9 @@ impl ApplyContext<'_> {
         Ok(Outcome::Done(Resource::Deployment(rollback_id)))
     }
 
-    /// Returns a release that equals release `id`, except that it has the variable values in `kept`. If
-    /// `kept` is empty, that is `id` itself. If the current release already matches, it is reused instead of
-    /// a new copy.
+    /// Returns a release that equals release `id`, except that it has the variable values in `kept`. Returns
+    /// `id` itself if `kept` is empty. Otherwise it reuses the current release if that matches, or creates a
+    /// new release.
     fn with_secrets(&mut self, id: ReleaseId, kept: &Variables, current: Option<ReleaseId>) -> ReleaseId {
         let Some(original) = self.state.releases.get(&id).filter(|_| !kept.is_empty()) else { return id };
         let copy = values::copy_with(original, kept);

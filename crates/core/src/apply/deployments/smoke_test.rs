@@ -9,8 +9,8 @@ impl ApplyContext<'_> {
         let record = self.state.instances.get(&instance)?;
         let Instance { environment, release, node, .. } = *record;
         let timeout = smoke_test::awaited_by(self.state, record)?.timeout;
-        // Extend the deadline beyond the test's timeout. The node enforces that timeout, so the deadline only matters
-        // if the node never reports a result.
+        // Extend the deployment's deadline beyond the smoke test's timeout. The node enforces that timeout,
+        // so the deadline only matters if the node never reports a result.
         let end = self
             .state
             .clock

@@ -20,7 +20,7 @@ pub(in crate::apply) fn steps_of(
 
 impl ApplyContext<'_> {
     /// Adapts the remaining steps of a rollout to a new instance count. Each step keeps its traffic weight
-    /// and its hold time.
+    /// and its hold time (the pause before the next step).
     pub(in crate::apply) fn rescale_steps(&mut self, id: EnvironmentId, process: &str) -> Option<()> {
         let deployment = self.state.active_deployment(id).filter(|d| d.phase == Phase::Stepping);
         let deployment = deployment.filter(|_| self.format.rescales_rollouts())?;

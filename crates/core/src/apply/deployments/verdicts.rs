@@ -1,5 +1,5 @@
-//! Records the verdict on each release, and switches an environment to another release when the planner
-//! decides to.
+//! Records the verdict on each release, such as good or failing. Also applies the planner's decision to
+//! switch an environment to another release.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,8 @@ impl ApplyContext<'_> {
         if was_bad != verdict.is_bad() {
             probation.since = now;
         }
-        // Once the release has recovered, a later failure must not undo the rollback that made it current.
+        // Once this release has recovered, the rollback that made it current is final. A later failure must
+        // not undo that rollback.
         probation.may_return &= verdict.is_bad();
         self.extend_probation(environment)
     }
@@ -59,8 +60,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Makes `to` the current release, because `from` has failed. `from` equals `to` if the release of a
-    /// failed deployment keeps running.
+    /// Makes `to` the current release, because the release `from` has failed. The two are the same if a
+    /// deployment has failed, but its release keeps running.
     pub(crate) fn retarget(
         &mut self,
         from: ReleaseId,
@@ -72,12 +73,12 @@ impl ApplyContext<'_> {
         self.state.releases.get(&to).filter(|release| release.environment == id)?;
         let active = self.state.active_deployment(id);
         let failed_deployment = active.filter(|d| d.to == from && d.phase != Phase::Reverting).map(|d| d.id);
-        // Write the events to the newest deployment's timeline, even if it has ended, because users look for the
-        // cause there.
+        // Write the events to the timeline of the newest deployment that has started, even if it has ended.
+        // Users look there for the cause of the switch.
         let deployment = self.state.deployments_of(id).find(|d| d.started_at.is_some()).map(|d| d.id);
 
-        // Do not keep `from` as a fallback if a newer deployment superseded its rollout halfway, because
-        // nobody wants that release any more.
+        // Do not keep `from` as a fallback if its rollout was abandoned halfway without a verdict, for
+        // example because a newer deployment superseded it.
         let is_abandoned = self.state.verdict(from) == ReleaseVerdict::Unproven
             && active.is_some_and(|d| d.to == from && !d.is_rollback() && d.watch_until.is_none());
         let target = self.with_values_of(from, to, deployment).unwrap_or(to);
@@ -132,8 +133,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Makes `release` current and starts its probation, with the previous release as a fallback. `ended` is
-    /// the deployment whose end caused the change, if any.
+    /// Makes `release` current and starts its probation, with the previous release as a fallback. If the
+    /// release becomes current because a deployment has ended, `ended` is that deployment.
     fn begin_probation(
         &mut self,
         id: EnvironmentId,
@@ -177,8 +178,9 @@ impl ApplyContext<'_> {
         self.extend_probation(id)
     }
 
-    /// Creates a copy of release `to` that keeps the current values of database URLs and rotated secrets,
-    /// which a rollback from `from` must not revert. Returns `None` if `to` can run unchanged.
+    /// Prepares a rollback from release `from` to release `to`. Creates a copy of `to` with the current
+    /// database URLs and rotated secrets, because a rollback must not revert them. Returns `None` if `to` can
+    /// run unchanged.
     fn with_values_of(
         &mut self,
         from: ReleaseId,
@@ -243,8 +245,8 @@ impl ApplyContext<'_> {
         let deployment = self.state.deployments.get_mut(&id).filter(|_| self.format.has_verdicts())?;
         let environment = self.state.environments.get_mut(&deployment.environment)?;
         deployment.evidence = Evidence::tolerating_blips();
-        // Start from the request counts that the probation last received, because nodes do not send the same
-        // counts again.
+        // Copy the latest request counters from the probation, and count from there. The deployment cannot
+        // get these starting values from the nodes, because nodes do not resend unchanged counters.
         if let Some(probation) = &environment.probation {
             deployment.traffic = probation.traffic.clone();
             deployment.traffic.restart();
@@ -256,8 +258,8 @@ impl ApplyContext<'_> {
             let target = deployment.to;
             let verdict = |id: &ReleaseId| self.state.releases.get(id).map(|release| release.verdict);
             if let Some(probation) = &mut environment.probation {
-                // Remove all fallback releases except the rejected ones. Listing those keeps them from being
-                // pruned, in case the operator wants to return to one.
+                // Remove all fallback releases except the rejected ones. A rejected release stays in the list
+                // only so that it is not pruned, because the operator may want to return to it.
                 probation
                     .alternatives
                     .retain(|id| *id != target && verdict(id) == Some(ReleaseVerdict::Rejected));

@@ -1,11 +1,12 @@
-//! Compares the error lines of a deployment's workers with those of the workers that they replace.
+//! Compares how many error lines a deployment's new workers log with how many the old workers logged.
 
 use crate::apply::ApplyContext;
 use crate::databases::failover;
 use crate::model::{DeploymentId, ErrorJump, ErrorLines, InstanceId, NodeId, Phase, TargetEvent};
 
 impl ApplyContext<'_> {
-    /// Records a worker's error lines. Returns `None` if the report changes nothing.
+    /// Records a node's report about the error lines that a worker has logged. Returns `None` if the report
+    /// changes nothing.
     pub(in crate::apply) fn record_error_lines(
         &mut self,
         node: NodeId,
@@ -20,8 +21,8 @@ impl ApplyContext<'_> {
         let previous = deployment.usual_error_lines.get(&process).copied();
         let is_new = worker.release == deployment.to && worker.deployment == Some(id);
         // Use the highest error rate of the old workers as the baseline. During a database failover, let new
-        // workers raise the baseline too. Nodes still count the failover's error lines for a while after it
-        // ends, and those lines would otherwise be blamed on the new release.
+        // workers raise the baseline too, so that the failover's errors are not blamed on the new release.
+        // Nodes keep counting those errors for a while after the failover ends.
         if !is_new || failover::affects(self.state, environment, self.state.clock) {
             let deployment = self
                 .state

@@ -1,4 +1,5 @@
-//! Stores the failures of background tasks and the records of problems, and sends their notifications.
+//! Stores the cluster's open problems and each node's failing background tasks, and sends notifications about
+//! the problems.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +47,8 @@ impl ApplyContext<'_> {
             let (topic, notice) = match (old.and_then(|record| record.notice), new) {
                 (None, Some(notice)) if notice.is_warning => (Topic::Warning, notice),
                 (None, Some(notice)) => (Topic::Problem, notice),
-                // Send `Resolved` only for problems, not for warnings. A warning may have ended because it
-                // turned into a problem.
+                // Send `Resolved` only for problems. A warning may have ended because it turned into a
+                // problem, and `Resolved` would then be misleading.
                 (Some(notice), None) if !notice.is_warning => (Topic::Resolved, notice),
                 _ => continue,
             };

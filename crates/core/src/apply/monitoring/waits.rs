@@ -1,4 +1,5 @@
-//! Records when each [wait](crate::waits) began, and sends a notification when a wait becomes a problem.
+//! Records when each [wait](crate::waits) began, such as a deployment's wait for a free node. Sends a
+//! notification when a wait becomes a problem.
 
 use crate::apply::ApplyContext;
 use crate::model::{TargetEvent, WaitRecord, WaitSubject};

@@ -9,8 +9,8 @@ use crate::nodes::reach;
 const STABLE_AFTER: Millis = 30_000;
 /// A failure within this time after the node became stable counts as flapping.
 const FLAP_WINDOW: Millis = 10 * 60_000;
-/// Number of flaps that do not delay a node's return to stable. Each further flap doubles the delay, from
-/// `STABLE_AFTER` up to `MAX_STABLE_AFTER`.
+/// Number of flaps that a node may have before it takes longer to count as stable again. Each further flap
+/// doubles that time, from `STABLE_AFTER` up to `MAX_STABLE_AFTER`.
 const MAX_TOLERATED_FLAPS: u32 = 1;
 const MAX_STABLE_AFTER: Millis = 32 * STABLE_AFTER;
 

@@ -271,7 +271,8 @@ impl ApplyContext<'_> {
         let timeout = self.state.releases.get(&release).map_or(0, |r| r.spec.deploy.deadline);
         let deadline = self.state.clock.saturating_add(timeout);
         let deployment = self.state.active_deployment_mut(environment);
-        // Do not extend the deadline for the restarts of a crashing old release, because they are not progress.
+        // Do not extend the deployment's deadline when an instance of the old release restarts after a crash,
+        // because such a restart is not progress.
         let deployment = deployment.filter(|d| {
             !self.format.ignores_old_restarts() || d.to == release || d.phase == Phase::Reverting
         });
@@ -334,8 +335,8 @@ impl ApplyContext<'_> {
         Some(delta != TrafficStats::default())
     }
 
-    /// Resets the evidence against an environment's release, because a database failover may have caused the
-    /// failures.
+    /// Discards the request failures that were counted towards a rollback of an environment's release,
+    /// because a database failover may have caused them.
     fn discard_evidence(&mut self, id: EnvironmentId) -> Option<()> {
         if self.state.active_deployment(id).is_some_and(|d| !analysis::has_control_group(self.state, d)) {
             self.state.active_deployment_mut(id)?.evidence = Evidence::tolerating_blips();

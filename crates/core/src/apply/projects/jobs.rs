@@ -70,8 +70,8 @@ impl ApplyContext<'_> {
             job.skipped_span = Some((job.handled_until, due_at));
         }
         job.handled_until = due_at;
-        // Do not queue a second run for the same due time. A due time can come up twice after `Rewind` has
-        // moved the schedule back.
+        // Do not queue a second run for the same scheduled time. A scheduled time can come up twice, because
+        // `JobCommand::Rewind` moves the schedule back after a clock error.
         if can_rewind && job.runs.iter().any(|run| run.due_at == due_at && run.requested_by.is_none()) {
             return;
         }
@@ -272,8 +272,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Deletes a job once no retained release defines it. It is kept until then, so that a paused job is still
-    /// paused after a rollback.
+    /// Deletes a job's record once no retained release defines the job. The record is kept until then, so
+    /// that a paused job is still paused after a rollback.
     fn delete_unused_job(&mut self, id: EnvironmentId, name: &str) -> Option<()> {
         let state = &*self.state;
         let has_job =
@@ -288,8 +288,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Skips the runs that were due before a recovery. The former cluster may have started them after its last
-    /// backup.
+    /// Skips the job runs that were due before the cluster was recovered from a backup. They must not run
+    /// twice, and the original cluster may have started them after that backup.
     pub(in crate::apply) fn restart_schedules(&mut self) {
         let now = self.wall_time;
         for (id, name) in all_jobs(self.state) {

@@ -75,7 +75,8 @@ impl ApplyContext<'_> {
                     "{project} {environment} has no live release to take the value of {name} from"
                 ))
             })?;
-            // Do not copy a value that a preview inherited, because the preview must follow later changes to it.
+            // Do not store a value that a preview inherited as the preview's own secret, because the preview
+            // must keep receiving changes to the inherited secret.
             let inherited =
                 config_layers(self.state, project, None, &live.spec).pop().and_then(|e| e.secrets.get(name));
             match running_secret(live, name)
@@ -211,7 +212,7 @@ pub(crate) fn has_stale_build_secrets(state: &ClusterState, release: &Release) -
 }
 
 /// Returns whether the release's image was built with outdated public addresses. That is the case if a new
-/// build would get different values from the derived variables.
+/// build would get different values for the derived variables (`[derived_env]` in `temps.toml`).
 pub(in crate::apply) fn has_stale_build_addresses(state: &ClusterState, release: &Release) -> bool {
     let Source::Build { options, .. } = &release.source else { return false };
     let (environment, spec) = (state.environments.get(&release.environment), &*release.spec);

@@ -114,8 +114,8 @@ impl ApplyContext<'_> {
         validate::check_basic_auth(&spec, &variables, self.format)?;
         let site = Site { state: self.state, environment: Some(env), spec: &spec };
         secrets::check_derived_variables(site, (&project.name, &env.name), [&variables, &files])?;
-        // If the image contains outdated addresses and could not be rebuilt here, store no address digest, so
-        // that the next `temps deploy` rebuilds the image.
+        // Store no address digest if the reused image was built with outdated public addresses. The missing
+        // digest makes the next `temps deploy` rebuild the image.
         let is_stale = artifact.is_some() && secrets::has_stale_build_addresses(self.state, release);
         let address_digest = self.address_digest(env.id, &spec).filter(|_| !is_stale);
         let environment = env.id;

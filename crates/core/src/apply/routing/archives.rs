@@ -93,8 +93,8 @@ impl ApplyContext<'_> {
         true
     }
 
-    /// Clears the previous release's home page status, so that an error on this release's home page no longer
-    /// causes a rollback.
+    /// Stops an error on this release's home page from causing a rollback. It does so by clearing the
+    /// previous release's home page status, which the check needs for comparison.
     pub(in crate::apply) fn accept_home_page(&mut self, release: ReleaseId) -> Option<()> {
         let id = self.state.releases.get(&release)?.environment;
         self.state.environments.get(&id)?.archives.get(&release)?.previous_home_status?;
@@ -135,8 +135,8 @@ impl ApplyContext<'_> {
             archive.expires_at = Some(archive.expires_at.map_or(expires_at, |at| at.min(expires_at)));
             let is_collecting =
                 archive.content == ArchiveContent::Pending && running_releases.contains(release);
-            // Keep an archive that records a broken home page. The home page is checked only once, and the
-            // result is needed if the release is tried again.
+            // Keep an archive that records a broken home page. The home page is checked only once, so the
+            // stored result is needed if the environment returns to this release.
             let is_evidence = archive.broken_home_page().is_some();
             rules.archive && (archive.stored().is_some() || is_collecting || is_evidence)
         });

@@ -1,5 +1,5 @@
-//! Changes the cluster's domain. An environment keeps every default address that it has served, until an admin
-//! removes the former domain.
+//! Changes the cluster's domain. An environment keeps its default host names under a former domain until an
+//! admin removes that domain.
 
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::Rejection;
@@ -64,12 +64,11 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Clears `former_hosts` for an environment without routes, and gives the environment a new subdomain
-    /// label if its default host name is taken.
+    /// Makes an environment without routes give up host names that may now belong to another environment.
+    /// Clears its `former_hosts`, and assigns a new subdomain label if its default host name is taken.
     ///
-    /// An environment reserves no host names until its first deployment, or after that deployment has failed.
-    /// Other environments may have taken the names meanwhile, and this environment must not receive their
-    /// requests.
+    /// An environment has no routes before its first deployment, or if that deployment has failed. During
+    /// that time its host names are not reserved, so other environments can take them.
     pub(in crate::apply) fn drop_unclaimed_hosts(&mut self, id: EnvironmentId) {
         let state = &*self.state;
         let Some(environment) = state
@@ -115,8 +114,8 @@ fn check_can_have_subdomains(name: &str) -> Result<(), Rejection> {
     )))
 }
 
-/// Checks that no default address under `domain` would take requests or cookies from another environment. That
-/// includes the addresses of environments that are not deployed yet.
+/// Checks that no environment's default host name under `domain` would take requests or cookies from another
+/// environment. Environments that are not deployed yet are checked too.
 fn check_addresses_are_free(state: &ClusterState, domain: &str) -> Result<(), Rejection> {
     let names = domains::names(state);
     let owners = |name: &str| names.get(name).into_iter().flat_map(|owners| owners.keys().copied());

@@ -120,8 +120,8 @@ impl ApplyContext<'_> {
     }
 
     /// Deletes the certificates and certificate orders for names in `previous_names` that are no longer
-    /// served. Also deletes the certificates that were uploaded for the `deleted` environment. Keeps any
-    /// certificate that a remaining name needs.
+    /// served. Also deletes the certificates that were uploaded for the `deleted` environment. A certificate
+    /// is always kept if a host name that is still served needs it.
     pub(crate) fn release_certificates(
         &mut self,
         previous_names: DomainOwners,
@@ -301,8 +301,9 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Retries the failed certificate orders of an environment's names early, because users deploy again after they
-    /// have corrected DNS or a firewall.
+    /// Brings forward the next retry of the failed certificate orders for an environment's domains. A
+    /// deployment triggers this, because users often deploy again after they have corrected DNS or a
+    /// firewall.
     pub(in crate::apply) fn retry_certificates_of(&mut self, environment: EnvironmentId) {
         let earlier_time =
             |order: &CertificateOrder| order.earliest_retry_at.filter(|at| *at < order.retry_at);
@@ -335,9 +336,9 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Returns the certificates that are still in use once `new` is stored. They are kept even if they have expired,
-    /// because a name without a certificate is served over plain HTTP. The set is empty if no certificate has
-    /// expired.
+    /// Returns the certificates that will still be in use after `new` is stored. They must be kept even if
+    /// they have expired, or their domains would be served over plain HTTP. As a shortcut, returns an empty
+    /// set if no certificate has expired.
     fn certificates_needed_beside(&self, new: &Certificate) -> BTreeSet<CertificateId> {
         let has_expired = |certificate: &Certificate| certificate.not_after <= self.wall_time;
         if !self.format.keeps_expired_certificates() || !self.state.tls.certificates.values().any(has_expired)

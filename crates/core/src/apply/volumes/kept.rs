@@ -1,5 +1,6 @@
-//! Records nodes' reports about data outside the current volumes. Also handles requests to adopt a kept
-//! volume (copy its data into an application's volume) or to remove it.
+//! Records nodes' reports about data outside the current volumes, such as kept volumes. A kept volume holds
+//! the data of a removed container. Also handles requests to remove a kept volume or to adopt it (copy its
+//! data into an application's volume).
 
 use super::super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::{DataReport, Rejection};
@@ -10,8 +11,8 @@ use crate::model::{
 };
 use crate::volumes::prepare;
 
-/// How long before its expiry a kept volume may be deleted without an event about early deletion. The margin
-/// is needed because a node's reading of the cluster clock may be slightly ahead of the leader's.
+/// A kept volume that is deleted less than this long before its expiry does not count as deleted early. The
+/// margin is needed because a node's reading of the cluster clock may be slightly ahead of the leader's.
 const EXPIRY_MARGIN: Millis = 60_000;
 
 impl ApplyContext<'_> {
@@ -101,8 +102,8 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    /// Removes the record of a kept volume that its node has deleted. Emits an event if the volume was deleted before
-    /// its expiry, and no other kept volume has data from the same path.
+    /// Removes the record of a kept volume that its node has deleted. Emits a `DataNotKept` event if the
+    /// volume had not expired yet, and was the node's last copy of a process's data from that path.
     fn record_dropped(&mut self, node: NodeId, id: VolumeId) -> Option<()> {
         let KeptVolume { data, status, .. } =
             self.state.kept_volumes.get(&id).filter(|kept| kept.node == node)?.clone();

@@ -186,8 +186,8 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Advances a task to its next stage, if that needs no work from a node. Returns `None` if the task cannot
-    /// advance.
+    /// Advances an environment's volume task (a backup, restore or move) to its next stage, if that needs no
+    /// work from a node. Returns `None` if the task cannot advance.
     pub(super) fn advance_task(&mut self, id: EnvironmentId) -> Option<()> {
         let state = &*self.state;
         let task = volumes::task(state, id)?;
@@ -328,7 +328,8 @@ impl ApplyContext<'_> {
         let Some(keep) = self.state.volumes.get(&id).map(|set| volumes::rules(self.state, set).keep) else {
             return;
         };
-        // Keep the backups in a former location until all of them are older than the longest retention period.
+        // Keep the backups in a location that is no longer used until the newest of them is older than the
+        // longest retention period.
         let now = self.wall_time;
         let retention = u64::from(keep.daily.max(keep.weekly * 7).max(keep.monthly.max(1) * 31)) * DAY;
         let Some(set) = self.state.volumes.get_mut(&id) else { return };
@@ -359,8 +360,9 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Records the volume backups that a restore found in the repository. After a cluster recovery, the state
-    /// does not list volume backups that were made after the cluster backup.
+    /// Records the volume backups that a restore found in the repository, but that the cluster state does not
+    /// list. This happens after a cluster recovery, for volume backups that are newer than the recovered
+    /// state.
     fn record_unknown_backups(&mut self, id: EnvironmentId, place: &BackupPlace, snapshots: &[Snapshot]) {
         let Some(set) = self.state.volumes.get_mut(&id).filter(|_| self.format.records_found_backups())
         else {

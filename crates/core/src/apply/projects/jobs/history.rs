@@ -8,7 +8,8 @@ const MAX_RUNS: usize = 20;
 /// Maximum number of failed runs that are kept besides the newest runs. This is enough for a day of
 /// notifications about a job that keeps failing.
 const MAX_OLD_FAILURES: usize = 50;
-/// How long a reported failure is kept. Nodes keep the log of a run for the same time.
+/// How long a failed run stays in the history if a notification mentioned it. Nodes keep the log of a run for
+/// the same time.
 const FAILURE_RETENTION: Millis = 7 * DAY;
 
 /// If the history exceeds its limits, removes one run and returns it.
@@ -19,14 +20,14 @@ pub(super) fn remove_excess_run(runs: &mut Vec<JobRun>, wall_now: Millis) -> Opt
     };
     let (failures, others): (Vec<_>, Vec<_>) = runs.iter().enumerate().partition(is_old_failure);
     let (index, _) = if others.len() > MAX_RUNS {
-        // Remove missed runs first if they are the majority. A hanging run causes many missed runs, which
-        // must not push the hanging run out of the history.
+        // Remove missed runs (those that never started) first if they are the majority. A hanging run causes
+        // many missed runs, which must not push the hanging run out of the history.
         let is_mostly_missed = runs.iter().filter(|run| run.start.is_none()).count() > MAX_RUNS / 2;
         others.into_iter().find(|(_, run)| run.end.is_some() && (run.start.is_none() || !is_mostly_missed))?
     } else if failures.len() > MAX_OLD_FAILURES {
         // Prefer to remove a failure that closely follows another, so that the remaining failures still cover
-        // a whole day. A job that alternates between failure and success reports every failure, and can fill
-        // the history quickly.
+        // a whole day. Failures can come in quick succession, because a job that alternates between failure
+        // and success sends a notification for each one.
         let oldest = *failures.first()?;
         let mut pairs = failures.iter().zip(failures.iter().skip(1));
         let close_pair = pairs.find(|((_, a), (_, b))| age(a).abs_diff(age(b)) < REPORT_INTERVAL);
