@@ -66,8 +66,8 @@ impl ServerConfig {
         self.text(key)?.parse().ok()
     }
 
-    /// Returns the name of the first address setting with a non-default port. Such ports are not supported
-    /// here, because its port checks and firewall rules cover only the default ports.
+    /// Returns the name of the first address setting with a non-default port. Setup over SSH rejects such
+    /// ports, because its port checks and firewall rules cover only the default ports.
     pub(super) fn custom_port(&self) -> Option<&'static str> {
         [
             ("advertise", API_PORT),
