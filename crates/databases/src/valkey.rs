@@ -1,4 +1,5 @@
-//! Builds the instructions for a Valkey database's copies and backup container.
+//! Builds the instructions that Temps sends to each copy (primary or replica) of a Valkey database, and to
+//! the database's backup container.
 
 use temps_core::databases::routing::copy_ports;
 use temps_core::databases::{DatabaseView, valkey};

@@ -8,7 +8,8 @@ use temps_wire::proto::{ListNodesRequest, Node};
 
 use crate::exit::{Code, Failure};
 
-/// Creates a client that prints its notices to stderr. It connects at its first call.
+/// Creates an API client that prints its warnings to stderr. The client does not connect until its first
+/// request.
 pub fn connect(endpoints: Vec<String>, token: &ApiToken) -> Client {
     Client::new(endpoints, token).with_warning_handler(print_note)
 }

@@ -23,7 +23,7 @@ pub const PRODUCTION: &str = "production";
 #[derive(Debug)]
 pub struct DeployJob {
     pub directory: Directory,
-    /// The directory of `temps.toml`, which may be below the build context.
+    /// The directory that contains `temps.toml`. It may be a subdirectory of the build context.
     pub(crate) application_directory: Directory,
     pub project: String,
     pub environment: String,
@@ -37,9 +37,9 @@ pub struct DeployJob {
     pub(crate) omits_project_file: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
-    /// Warnings about unmet requirements and about reliance on the defaults of version 0.7. When Temps
-    /// deploys from a connected repository, nobody sees the output, so these warnings are stored for later
-    /// display.
+    /// Warnings about the application's unmet requirements and about its reliance on the defaults of version
+    /// 0.7. They are stored for later display, because nobody sees the output when Temps deploys from a
+    /// connected repository.
     pub(crate) stored_warnings: Vec<String>,
 }
 
@@ -85,8 +85,9 @@ impl DeployJob {
         Ok(self)
     }
 
-    /// Asks the cluster which defaults the environment uses, and applies them to the job. If `client` is
-    /// `None`, applies the defaults of a new environment.
+    /// Asks the cluster whether the environment uses the current default settings or those of an older
+    /// version, and applies them to the job. If `client` is `None`, applies the defaults of a new
+    /// environment.
     pub async fn apply_defaults(&mut self, client: Option<&Client>) -> Result<(), Failure> {
         let is_preview = self.file.spec.preview.is_some();
         let target = DefaultsTarget { project: &self.project, environment: &self.environment, is_preview };

@@ -1,4 +1,5 @@
-//! Asks the cluster which [defaults](temps_core::legacy_defaults) an environment has.
+//! Asks the cluster whether an environment uses the current default settings or the
+//! [legacy defaults](temps_core::legacy_defaults).
 
 use temps_core::legacy_defaults::Target;
 use temps_core::version::LogFormat;

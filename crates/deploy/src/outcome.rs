@@ -13,7 +13,7 @@ use crate::screen::{Screen, Tone, escape};
 use crate::watch::{EventOutput, FollowOptions, Site, follow, wait_for_interrupt};
 use crate::{failure, json, summary};
 
-/// The stage of a deployment at which the command stops waiting.
+/// The stage of a deployment at which the client stops waiting for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitUntil {
     Accepted,

@@ -12,8 +12,9 @@ use crate::screen::{Screen, escape};
 /// Kept short because the deployment has already finished.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Prints the problems and warnings of the environment and its repository, the problems of its databases, and the
-/// expiry of the caller's token. Other conditions are omitted, because they concern the cluster's operator.
+/// Prints warnings about three things: the problems and risks of the environment and its repository, the
+/// problems of its databases, and the upcoming expiry of the caller's token. The rest of the cluster's status
+/// is omitted, because it concerns only the cluster's operator.
 pub async fn warn_about_risks(screen: &mut Screen, client: &Client, project: &str, environment: &str) {
     let Some(status) = fetch_status(client, project, environment).await else { return };
     let is_relevant = |c: &&Condition| {

@@ -9,8 +9,8 @@ use temps_wire::wording::timings;
 
 use crate::screen::escape;
 
-/// Formats the phase of a deployment. Adds a suffix if the deployment is paused, or if its release is serving
-/// traffic again.
+/// Formats the phase of a deployment. Appends ", paused" if the deployment is paused. Appends ", serves
+/// again" if it was rolled back, but its release has since become the current one again.
 #[must_use]
 pub fn format_phase(d: &Deployment) -> String {
     let pause_suffix = if d.paused.is_empty() { "" } else { ", paused" };

@@ -53,7 +53,8 @@ pub(crate) async fn require_for_release(
     require(screen, client, feature.format, feature.name).await
 }
 
-/// Names the nodes that do not support the log format that came with `feature`, if there are any.
+/// Returns an error message that lists the nodes that are too old for `feature`, which requires log format
+/// `format`. Returns `None` if all nodes support that format.
 pub fn unsupported(nodes: &[Node], format: u16, feature: &str) -> Option<String> {
     let old_nodes = describe(nodes.iter().filter(|node| supported_by(&node.version) < format));
     let (major, minor) = first_supporting(format).filter(|_| !old_nodes.is_empty())?;

@@ -15,7 +15,7 @@ use crate::needs::{Application, CAUTION, to_warning};
 use crate::port;
 use crate::screen::{Screen, escape};
 
-/// Warns about the settings that nodes ignore for a preview.
+/// Warns if a preview has settings that raise its scheduling priority, because nodes ignore them in previews.
 pub(crate) fn warn_about_preview_priority(screen: &mut Screen, spec: &Spec) {
     for (name, process) in spec.processes.iter().filter(|_| spec.preview.is_some()) {
         let options = &process.container;

@@ -75,7 +75,7 @@ impl SlowPaths {
     }
 
     /// Updates the count of fast successful responses, given the `total` of all successful responses. Called
-    /// for each report to the server.
+    /// each time the edge reports its counters to the server.
     pub(crate) fn observe_successes(&self, total: u64, now: Instant) {
         let count = total.saturating_sub(self.slow_successes.load(Ordering::SeqCst));
         let mut known = self.prompt_successes.lock();
@@ -85,8 +85,11 @@ impl SlowPaths {
     }
 
     /// Returns the `Ending` for a client that disconnected while waiting for a response. The wait counts as
-    /// expected if it is within the configured timeouts. It also counts as expected if this path usually
-    /// takes that long, unless all requests have become slow.
+    /// expected if it is within the configured timeouts.
+    ///
+    /// A wait that is usual for this path also counts as expected, given evidence that the application is not
+    /// stuck. Either another request got a fast response during the wait, or slow responses are common and
+    /// this path is known to take at least `MIN_SILENCE`.
     #[cold]
     pub(crate) fn departure(&self, path: &str, waited: Duration, now: Instant) -> Ending {
         let (prompt_count, served_at) = *self.prompt_successes.lock();

@@ -1,7 +1,7 @@
 //! Detects when one client causes nearly all failures of a release that works for other clients.
 //!
-//! A proxy in front of the edge is not mistaken for such a client. Although its address has most of the
-//! failures, it also has most of the successes, and a client's own successes count against blaming it.
+//! A proxy in front of the edge is not mistaken for such a client. The proxy's address has most of the
+//! failures, but also most of the successes, and each success makes an address less likely to be blamed.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,8 +17,8 @@ const TOLERATED_LEAD: u8 = 2;
 /// are not enough: they could be uptime monitors, and the failing client could be a proxy that carries all
 /// real visitors.
 const MIN_WITNESSES: usize = 3;
-/// Maximum of the scores `lead` and `others_served`. The cap lets about this many new requests reverse a
-/// score, however many requests built it up.
+/// Upper limit of the scores [`Record::lead`] and [`Record::others_served`]. About this many new requests can
+/// therefore reverse a score, no matter how many requests built it up.
 const MAX_WEIGHT: u8 = 20;
 /// How long the suspected client is remembered after its last failure. Successes of other clients expire
 /// after the same time.

@@ -1,5 +1,5 @@
-//! Records the files that this process last failed to write. The edge keeps serving, and its server reports
-//! the errors.
+//! Records the edge's most recent write error for each file. The edge keeps serving despite these errors, and
+//! the server on the same node reports them.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -66,7 +66,8 @@ struct Hook {
     /// The warnings about `temps.toml` that were already printed. A push of several refs prints each only
     /// once.
     warnings: BTreeSet<String>,
-    /// Warnings to include in the report, because nobody sees the hook's output for a fetched commit.
+    /// Warnings to include in the hook's report file. They are stored because nobody sees the hook's output
+    /// when the commit was fetched rather than pushed.
     reported_warnings: Vec<String>,
 }
 

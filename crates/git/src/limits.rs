@@ -20,10 +20,11 @@ pub(crate) const MAX_CONCURRENT_PUSHES: usize = 32;
 pub(crate) const MAX_PUSHED_REFS: usize = 20_000;
 /// Maximum total size of the names and hashes of a push's refs.
 pub(crate) const MAX_PUSHED_REF_BYTES: usize = 4 << 20;
-/// Maximum number of commits that one push adds to the cache. They must all fit on git's command line.
+/// Maximum number of commits that one push adds to the node's Git cache. The limit ensures that their hashes
+/// fit on git's command line.
 pub(crate) const MAX_CACHED_PER_PUSH: usize = 5_000;
 pub(crate) const MAX_PUSH_OPTIONS: usize = 64;
-/// Maximum number of commits at which the history of a shallow clone ends.
+/// Maximum number of shallow commits in one push. These are the commits whose parents a shallow clone lacks.
 pub(crate) const MAX_SHALLOW_COMMITS: usize = 100_000;
 /// Free space that pushes must leave on the disk that holds the replicated log.
 pub(crate) const RESERVED_DISK_BYTES: u64 = 256 << 20;

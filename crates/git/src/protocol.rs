@@ -9,7 +9,7 @@ use crate::fetch::Access;
 
 /// Environment variable that holds the [`HookRequest`] as JSON.
 pub(crate) const REQUEST_VAR: &str = "TEMPS_HOOK_REQUEST";
-/// Environment variables that hold the hook's API token and the node's address.
+/// Names of the environment variables that pass the API token and the node's API address to the hook.
 pub(crate) const TOKEN_VAR: &str = "TEMPS_TOKEN";
 pub(crate) const ENDPOINT_VAR: &str = "TEMPS_ENDPOINTS";
 /// File in the workspace that holds the [`HookReport`] or the [`PushReport`] as JSON.
@@ -52,7 +52,7 @@ pub(crate) struct FetchedCommit {
     pub(crate) fork_url: Option<String>,
     /// Whether the ref was processed before, at another commit.
     pub(crate) has_moved: bool,
-    /// Whether attempts to deploy this commit have failed for longer than a brief outage.
+    /// Whether attempts to deploy this commit have been failing for too long to be a temporary outage.
     #[serde(default)]
     pub(crate) keeps_failing: bool,
     /// Whether the hook only chooses among the tags below [`CANDIDATE_PREFIX`], and deploys nothing.
@@ -79,7 +79,8 @@ pub(crate) struct ReceivedPush {
     /// have been pushed before.
     #[serde(default)]
     pub(crate) may_have_forgotten: bool,
-    /// The refs whose old hash the client sent along, and has therefore seen.
+    /// The refs for which the client sent a nonzero old hash. The client therefore knew that these refs
+    /// already existed.
     pub(crate) seen: BTreeSet<String>,
     /// The values of `--push-option`.
     pub(crate) options: Vec<String>,

@@ -15,10 +15,11 @@ use crate::history::History;
 const FLUSH_INTERVAL_SECS: u64 = 5;
 
 impl History {
-    /// Records the edge's report at the end of each wall-clock second until `shutdown`, then writes all
-    /// series to disk. `on_flush` receives the result of each periodic write.
+    /// Records the edge's latest metrics report at the end of each wall-clock second. On `shutdown`, writes
+    /// all series to disk and returns. `on_flush` receives the result of each periodic write.
     ///
-    /// The edge reports several times per second, and every report contributes to the in-flight peak.
+    /// The edge reports several times per second. The peak number of in-flight requests is taken from all of
+    /// these reports, not only from the last one.
     pub async fn run(
         self: Arc<Self>,
         mut reports: watch::Receiver<EdgeReport>,

@@ -1,4 +1,4 @@
-//! Uploads only what differs from the project's last bundle in the cluster.
+//! Uploads a bundle as a delta against the project's most recent bundle in the cluster.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -33,8 +33,8 @@ pub(super) async fn upload(
     let base = match client.send(&request, Api::get_bundle_base).await {
         Ok(base) if !base.digest.is_empty() => base,
         Err(error) if is_outage(&error) => return Err(error),
-        // Fall back to a full upload if the project is new, the node is older than 0.16, or the token lacks a
-        // role. The deployment request reports a missing role later.
+        // Fall back to a full upload if the project is new, the node is older than 0.16, or the token lacks
+        // permission. A missing permission is reported later, by the deployment request.
         Ok(_) | Err(_) => return Ok(None),
     };
     let encoded = encode(bundle, &base).await.inspect_err(|error| report_fallback(screen, error));

@@ -54,7 +54,8 @@ impl ProgressBoard {
             }
             EventType::Building => return self.enter_phase(BUILDING_PHASE, now),
             EventType::Storing => return self.enter_phase("storing the image", now),
-            // If instances have already started while the image was being stored, skip the copying phase.
+            // Skip the "copying the image" phase if instances already started while the image was being
+            // stored.
             EventType::Built if !self.rows.is_empty() => return self.enter_phase(REPLACING_PHASE, now),
             EventType::Built => return self.enter_phase("copying the image", now),
             EventType::ReleaseCommandStarted => return self.enter_phase("running the release command", now),

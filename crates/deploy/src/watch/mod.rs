@@ -28,7 +28,8 @@ use crate::summary;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before reopening an event stream that closed early.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// How long to wait for a lagging node to confirm that the release is live. No events are printed meanwhile.
+/// How long to wait for a node whose state lags behind to confirm that the release is live. No deployment
+/// events are printed during this wait.
 const MAX_LAG_WAIT: Duration = Duration::from_secs(5);
 /// How long to wait for the remaining log lines of a finished build.
 const BUILD_LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -157,8 +158,8 @@ async fn stream_events(
     }
 }
 
-/// Fetches the reasons why the deployment is waiting. Returns `None` if the cluster does not respond at once,
-/// so that events are not delayed.
+/// Fetches the reasons why the deployment is waiting. Gives up and returns `None` after `REDRAW_INTERVAL`, so
+/// that a slow cluster does not delay the printing of events.
 async fn current_waits(client: &Client, number: u64) -> Option<Vec<Wait>> {
     let detail = timeout_at(Instant::now() + REDRAW_INTERVAL, get_deployment(client, number)).await;
     Some(detail.ok()?.ok()?.deployment?.waiting)

@@ -36,8 +36,8 @@ pub(super) struct ProgressPrinter {
     /// The reasons why the deployment is waiting, and when they were requested from the cluster. Any output
     /// after that time makes the reasons stale, so they are no longer shown.
     waits: (Vec<Wait>, Instant),
-    /// The blockers that the last periodic status line (heartbeat) explained. They are remembered so that
-    /// later status lines do not repeat the explanation.
+    /// The causes of delay that the last periodic status line (heartbeat) explained. They are remembered so
+    /// that later status lines do not repeat the explanation.
     explained_blockers: Vec<String>,
 }
 

@@ -29,7 +29,7 @@ pub struct Site<'a> {
 pub struct Addresses {
     /// The URLs, joined by "and".
     pub urls: String,
-    /// A sentence for each name whose certificate has not been issued yet.
+    /// One message for each host name whose TLS certificate has not been issued yet.
     pub pending_certificates: Vec<String>,
 }
 
@@ -40,7 +40,8 @@ impl<'a> Site<'a> {
         Some(Self { project, environment, path_prefix: path_prefix.as_deref()? })
     }
 
-    /// Returns `None` if the site has no URL or the lookup times out.
+    /// Fetches the site's public URLs. Returns `None` if the site has no URL, or if the lookup fails or times
+    /// out.
     pub async fn addresses(self, client: &Client) -> Option<Addresses> {
         timeout(LOOKUP_TIMEOUT, fetch_addresses(client, self))
             .await

@@ -34,14 +34,14 @@ use crate::worker::{Forward, Worker};
 /// An application's response and where it came from.
 pub(crate) struct UpstreamResponse {
     pub(crate) response: Response<Incoming>,
-    /// The outcome according to the response head. The body may still fail.
+    /// The outcome, judged only by the response's status and headers. The body may still fail.
     pub(crate) outcome: Outcome,
     pub(crate) remainder: Remainder,
     pub(crate) connection: Option<UpstreamConnection>,
     pub(crate) lease: Option<Lease>,
     /// The peer node that forwarded the response. `None` for a local instance.
     pub(crate) node: Option<NodeId>,
-    /// `None` if the peer edge was free to choose the release.
+    /// The release that the request was routed to. `None` if the peer edge was free to choose the release.
     pub(crate) release: Option<ReleaseId>,
 }
 

@@ -49,7 +49,7 @@ pub(crate) fn sanitize_request(headers: &mut HeaderMap, client: &Client) -> Requ
             || is_reserved(name)
             || (client.trusted_proxies.is_none() && is_forwarding_header(name))
     };
-    // Scan the header names once and return early if none needs cleaning. That is cheaper than the lookups
+    // Return early if no header has to be removed. One scan of the header names is cheaper than the lookups
     // below.
     let mut has_cookies = false;
     let needs_cleaning = headers.keys().any(|name| {

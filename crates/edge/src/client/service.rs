@@ -280,8 +280,8 @@ async fn respond(
                 };
             }
             Some(counters) => {
-                // Do not reclassify a URL as slow after a retry, because the measured time includes the
-                // failed attempt.
+                // After a retry, keep the URL's recorded pace instead of marking it as slow, because the
+                // measured time includes the failed attempt.
                 let pace = match pending.pace() {
                     Pace::Slow if call.retries() > 0 => {
                         counters.recent_urls().pace(hostname, call.path()).unwrap_or(Pace::Slow)

@@ -29,7 +29,7 @@ impl From<hyper::body::Incoming> for Incoming {
 }
 
 impl Incoming {
-    /// Whether the rest of the body is known to be in memory already.
+    /// Whether the rest of the body is known to have been received already, so that reading it will not wait.
     pub(crate) fn has_arrived(&self) -> bool {
         match self {
             Self::FastPath(BodyReader { decoder: Decoder::Exact(remaining), conn: Some(conn) }) => {

@@ -125,8 +125,8 @@ impl Http1Session {
         };
         let request = request.map(|()| Incoming::FastPath(reader));
         let active_request = ActiveRequest::begin(&self.connection);
-        // Box this large future, so that idle connections stay small.
-        // Allocating first lets the compiler build it in place.
+        // Box this large future, so that idle connections use little memory. Allocate the box first, so that
+        // the compiler can build the future directly on the heap.
         let mut future = Box::into_pin(Box::write(
             Box::new_uninit(),
             service::serve(Rc::clone(&self.worker), Rc::clone(&self.client), active_request, request),

@@ -46,9 +46,9 @@ impl NameListener {
     pub(crate) fn start(data_dir: &Path, workers: Vec<WorkerHandle>) -> io::Result<Self> {
         let directory = EdgeConfig::names_dir(data_dir);
         fs::create_dir_all(&directory)?;
-        // Remove the previous edge's socket and any stale marker files. Keep the directory, because
-        // containers have it mounted. The previous edge removes its markers at the same time, so errors are normal.
-        // Only the socket must be gone, and binding checks that.
+        // Remove the previous edge's socket and any stale marker files, but keep the directory, because
+        // containers have it mounted. Ignore errors: the previous edge may be removing its markers at the
+        // same time. If the socket could not be removed, `bind` fails below.
         for entry in fs::read_dir(&directory)?.flatten() {
             let _ = fs::remove_file(entry.path());
         }

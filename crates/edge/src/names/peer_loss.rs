@@ -21,8 +21,9 @@ use crate::client::connections::socket::AsTcpStream;
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_PROBES: u32 = 8;
-/// Number of consecutive checks that must find the peer unreachable before the timeout is set. A brief gap in
-/// the pings must not close the connection of a client that has only paused.
+/// Number of consecutive checks that must find the peer unreachable before `TCP_USER_TIMEOUT` is set. Several
+/// are required, so that a few lost pings do not close the connection of a client that has only paused
+/// reading.
 const MAX_FAILED_CHECKS: u32 = 5;
 
 /// Request header by which an edge announces that it sends TCP keepalive probes on this connection. The
@@ -60,8 +61,8 @@ impl<S: AsTcpStream, F: Fn() -> bool> WatchedStream<S, F> {
         Ok(Self { stream, is_peer_unreachable, checks, failed_checks: 0 })
     }
 
-    /// Sets or clears the timeout according to the peer's reachability. Both reads and writes call this,
-    /// because either direction can block.
+    /// Sets `TCP_USER_TIMEOUT` while the peer is unreachable, and clears it afterwards. Both reads and writes
+    /// call this, because either direction can block.
     fn check_peer(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.checks.poll_tick(cx).is_ready() {
             let had_timeout = self.failed_checks >= MAX_FAILED_CHECKS;

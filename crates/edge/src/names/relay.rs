@@ -223,7 +223,8 @@ pub(crate) async fn serve_peer(
     spawn_local(async move {
         let _guard = guard;
         let Ok(upgraded_stream) = upgrade.await else { return };
-        // This downcast works for HTTP/1 upgrades, which is what every version of the edge uses.
+        // The downcast is expected to succeed, because every version of the edge opens tunnels with an HTTP/1
+        // upgrade.
         let Ok(parts) = upgraded_stream.downcast::<TokioIo<PeerSocket>>() else { return };
         let mut client = parts.io.into_inner().with_prefix(parts.read_buf);
         let copy = async {

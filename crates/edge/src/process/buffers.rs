@@ -25,7 +25,7 @@ const MIN_WRITE_BUFFER_BYTES: usize = 1024;
 const MAX_REUSED_BUFFER_BYTES: usize = 64 * 1024;
 
 thread_local! {
-    /// A stack of buffers, because reads can nest, for example with TLS.
+    /// Reusable read buffers. One is not enough, because reads can nest: a TLS read also reads the socket.
     static READ_BUFFERS: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
     static SHARED_BLOCK: RefCell<BytesMut> = RefCell::default();
     static WRITE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };

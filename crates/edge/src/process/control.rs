@@ -278,8 +278,8 @@ impl Control {
     }
 
     fn apply_table(&mut self, table: Table, session: SessionId) {
-        // Count the server as connected only once it sends a table. It connects earlier, while it is still
-        // replaying its log and cannot keep the routes current.
+        // Count the server as connected only once it sends a routing table. The server opens the connection
+        // earlier, while it is still replaying its log and cannot yet keep the routes current.
         self.shared.server_connected.store(true, Ordering::Relaxed);
         if !self.tracker.is_newer(&table, session) {
             debug!(index = table.index, "ignoring outdated routing table");

@@ -23,7 +23,7 @@ struct Counters {
     activity: Arc<ChangeMarker>,
     meter: Arc<EnvironmentMeter>,
     release_meters: BTreeMap<ReleaseId, Arc<ReleaseMeter>>,
-    /// Whether the environment has had no route since the last sweep.
+    /// Whether the environment had no route at the last sweep. If so, the next sweep drops these counters.
     is_unused: bool,
 }
 
@@ -83,9 +83,8 @@ impl TrafficTally {
         counters
     }
 
-    /// Drops the counters of environments that have had no route for a day or two, such as removed previews.
-    /// This lets the node drop their time series too, which matters because it can store only a limited
-    /// number.
+    /// Drops the counters of environments that had no route at the previous sweep, such as removed previews.
+    /// The node can then drop their time series too, and so stay within its limit on the number of series.
     pub(crate) fn sweep(&mut self, now: Instant, has_routes: impl Fn(EnvironmentId) -> bool) {
         if self.next_sweep_at.is_some_and(|at| now < at) {
             return;

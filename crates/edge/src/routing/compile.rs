@@ -135,7 +135,7 @@ impl Compiler {
         }
     }
 
-    /// Drops the counters of environments that are gone.
+    /// Drops the traffic counters of environments that are no longer in the routing table.
     pub(crate) fn sweep_counters(&mut self, now: std::time::Instant) {
         self.tally.sweep(now, |id| self.environments.get(&id).is_some());
     }

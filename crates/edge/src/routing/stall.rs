@@ -10,8 +10,8 @@ use crate::counters::{ReleaseMeter, ShardedCounter};
 
 /// An instance counts as stalled once requests have waited this many milliseconds without any response.
 const STALL_THRESHOLD_MS: u64 = 600;
-/// Response time from which a response counts as late, which suggests that its request was queued behind
-/// others.
+/// A response that takes at least this long counts as late. A late response suggests that its request was
+/// queued behind others.
 pub(crate) const LATE_RESPONSE: Duration = Duration::from_millis(500);
 /// An instance counts as busy for this many milliseconds after several successful responses that each took at
 /// least `LATE_RESPONSE`.
@@ -23,16 +23,16 @@ const MIN_LATE_SERIES: u64 = 2;
 pub(crate) struct StallDetector {
     pending_requests: ShardedCounter,
     response_count: ShardedCounter,
-    /// The response count at the last sample, and the time since which requests have been pending without a
-    /// new response. Only `sample` writes these two fields.
+    /// `last_response_count` is the value of `response_count` at the last sample. `pending_since` is the time
+    /// since which requests have been pending without a new response. Only `sample` writes these fields.
     last_response_count: AtomicU64,
     pending_since: AtomicU64,
     /// The highest number of pending requests since the instance was found to be unresponsive. Only requests
     /// beyond this peak are newly counted as stalled, so that no request is counted twice.
     peak_backlog: AtomicU64,
     excused_until: AtomicU64,
-    /// Number of successful responses since the last sample that took at least `LATE_RESPONSE`. `late_series`
-    /// is their running total, which is reset when they make up less than half of a sample's responses.
+    /// Number of late successful responses (see `LATE_RESPONSE`) since the last sample. Each sample adds this
+    /// number to `late_series`, or resets `late_series` if fewer than half of its responses were late.
     new_late_successes: AtomicU64,
     late_series: AtomicU64,
     busy_until: AtomicU64,

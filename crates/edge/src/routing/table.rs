@@ -172,8 +172,8 @@ pub(crate) struct Peer {
     pub(crate) key: String,
     pub(crate) down_marker: DownMarker,
     pub(crate) reachability: Reachability,
-    /// The index of the peer's routing table, if that table lists this edge's own node as lost. 0 if the peer
-    /// does not consider this node lost.
+    /// Set while the peer considers this edge's node lost: the index (version) of the peer's routing table
+    /// that says so. 0 at all other times.
     pub(crate) lost_us_at: AtomicU64,
 }
 
@@ -258,8 +258,8 @@ impl CompiledTable {
             && self.environments.iter().any(|(_, routes)| routes.iter().any(is_remote))
     }
 
-    /// Whether a peer has a newer table that lists this node as lost. If so, this node's server is no longer
-    /// sending current tables.
+    /// Whether this routing table is known to be outdated, because a peer has a newer table that lists this
+    /// node as lost. That means that this node's server has stopped sending current tables.
     pub(crate) fn is_outdated(&self) -> bool {
         self.peers.values().any(|peer| peer.lost_us_at.load(Ordering::Relaxed) > self.index)
     }

@@ -124,8 +124,8 @@ impl Call {
         Some(if upload.has_timed_out() { Refusal::BodyTimeout } else { Refusal::BadBody })
     }
 
-    /// Returns the time since the edge last had to wait for the client's upload. Returns the request's `age`
-    /// if there is no upload.
+    /// Returns how long the request has been waiting for the application: the time since the edge last had to
+    /// wait for the client's upload. Returns the request's `age` if there is no upload.
     pub(crate) fn time_since_sent(&self, age: Duration) -> Duration {
         self.upload.as_ref().map_or(age, |upload| upload.time_since_sent(age))
     }

@@ -82,8 +82,9 @@ async fn send_within_limits(
     }
 }
 
-/// Keeps resetting the instance's stall timer while this request's upload is still arriving. If slow uploads
-/// use up the concurrency limit, the instance sends no responses, but that is not the release's fault.
+/// Keeps resetting the instance's stall timer while this request's upload is still arriving, so that slow
+/// clients cannot make the release look hung. Slow uploads can use up the concurrency limit, and the instance
+/// then sends no responses.
 async fn excuse_slow_upload(lease: &Lease, call: &Call) -> Infallible {
     let instance = &lease.pool.instance;
     loop {

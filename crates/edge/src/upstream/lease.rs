@@ -35,8 +35,9 @@ pub(crate) struct Lease {
     started_at: Instant,
     /// Whether the request is waiting for the instance to send the response head or more of the body.
     is_waiting: Cell<bool>,
-    /// The head's latency and the client's address, saved until the [required body](Remainder::Required) has
-    /// ended.
+    /// The time until the response head arrived, and the client's address if that was late. Both are saved
+    /// here, because a response with a [required body](Remainder::Required) is counted only when the body
+    /// ends.
     unfinished_head: Cell<Option<(Duration, Option<IpAddr>)>>,
     is_recorded: Cell<bool>,
     /// The request's stream, if it uses a multiplexed connection.
@@ -147,7 +148,8 @@ impl Lease {
         self.meter().record_late_fault(self.pool.worker, fault, client);
     }
 
-    /// Records whether the body is waiting for the instance rather than for the client.
+    /// Records whether the response is waiting for the instance to send data (true), or for the client to
+    /// read it (false).
     pub(crate) fn set_awaits_instance(&self, awaits_instance: bool) {
         self.slot.get().inspect(|slot| slot.awaits_instance.set(awaits_instance));
         let Some((head_latency, _)) = self.unfinished_head.get() else { return };

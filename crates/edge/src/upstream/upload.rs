@@ -1,8 +1,9 @@
 //! Streams a client's request body to an application.
 //!
 //! When the body is forwarded to a peer edge, its first bytes are kept, so that the request can be retried if
-//! the peer replies that it has no instance. Keeping one initial flow-control window is enough. The peer
-//! sends that reply before reading the body, so it allows more data only if it has accepted the request.
+//! the peer replies that it has no instance. It is enough to keep as many bytes as the initial HTTP/2
+//! flow-control window. No more can be sent until the peer reads the body, and the peer reads it only after
+//! accepting the request.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::Pin;

@@ -28,9 +28,9 @@ use crate::protocol::FetchedCommit;
 const MAX_SUBMODULES: usize = 256;
 /// Directory in the hook's repository that receives the content of Git LFS files.
 const LFS_DIR: &str = "lfs";
-/// Total timeout for downloading submodules and Git LFS files from URLs that the default branch does not use.
-/// The timeout is short, because the repository's other commits, including those for production, wait for
-/// these downloads.
+/// Total timeout for downloading submodules and Git LFS files from untrusted URLs, meaning URLs that the
+/// default branch does not use. The timeout is short, because these downloads delay the deployment of the
+/// repository's other commits, including those for production.
 const UNTRUSTED_TIME: Duration = Duration::from_secs(120);
 const UNTRUSTED_HELP: &str = "the default branch does not use this address; add it there first";
 
@@ -40,15 +40,15 @@ struct Level {
     prefix: String,
     depth: usize,
     commit: String,
-    /// The address as it was written. Relative addresses of submodules are resolved against it.
+    /// The repository's URL as originally written. Relative submodule URLs are resolved against it.
     url: Url,
     remote: Remote,
-    /// The commit at which the default branch has this repository or submodule, if any. The submodule and Git
-    /// LFS URLs that this commit lists are trusted.
+    /// The default branch's version of this repository or submodule, as a commit hash, if there is one. The
+    /// submodule and Git LFS URLs listed in that commit are trusted.
     trusted_commit: Option<String>,
 }
 
-/// The Git LFS files of one [`Level`], and where they are.
+/// The Git LFS files of one repository or submodule, and the servers to download them from.
 struct LfsDownload {
     files: Vec<LfsFile>,
     servers: Vec<Remote>,

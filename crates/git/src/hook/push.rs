@@ -267,9 +267,9 @@ impl Hook {
         }
         let hint = rollback_hint(&project, environment);
         self.note_not_deployed(&seen, &format!("deployed to {environment} before; {hint}"));
-        // Skip tags that predate the last deployment if the cluster may have dropped its records of old refs.
-        // An old tag without a record looks newly pushed, and would be deployed instead of the new tag if its
-        // version is higher.
+        // If the cluster may have dropped its records of old refs, and several tags look new, skip those that
+        // predate the last deployment and were not force-pushed. An old tag without a record looks newly
+        // pushed. If its version is higher, it would be deployed instead of the tag that really is new.
         let is_ambiguous = push.may_have_forgotten && new_tags.len() > 1;
         let (forgotten, new_tags): (Vec<_>, Vec<_>) = new_tags
             .into_iter()

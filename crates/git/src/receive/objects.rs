@@ -32,8 +32,9 @@ pub(super) async fn store(
     result.map(drop)
 }
 
-/// Returns whether the client's clone is shallow or complete. Returns `None` (unknown) if no pushed commit
-/// has a parent, because some CI jobs push from a new repository without history each time.
+/// Returns whether the client's clone is shallow or complete. Returns `None` (unknown) if the clone is not
+/// shallow, but no pushed commit has a parent. Such a push does not prove that the client has the history:
+/// some CI jobs create a new repository for every push.
 pub(super) async fn clone_kind(workspace: &Workspace, request: &PushRequest) -> Option<CloneKind> {
     if !request.shallow_commits.is_empty() {
         return Some(CloneKind::Shallow);

@@ -156,7 +156,8 @@ impl Hedge<'_> {
         }
     }
 
-    /// Waits until the node has a hung instance, and this request is unlikely to be the cause of the hang.
+    /// Waits until it is safe to hedge the request: `node` has a hung instance, and this request is unlikely
+    /// to have caused the hang.
     async fn wait_for_hung_instance(&self, node: NodeId, call: &Call, meter: &EnvironmentMeter) {
         let (host, path) = self.route;
         let pace = || meter.recent_urls.pace(host, call.path());

@@ -19,7 +19,8 @@ const PERIOD: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct HedgeLimits {
     budget: Mutex<Budget>,
-    /// URL hashes of the waiting requests whose usual response time is unknown, keyed by node and order of arrival.
+    /// The URL hash of each [`Suspect`]: a pending request whose URL has no known response time. Keyed by
+    /// node and order of arrival.
     waiting_urls: Mutex<BTreeMap<(NodeId, u64), u64>>,
 }
 
@@ -39,7 +40,8 @@ pub(crate) struct Suspect<'a> {
 }
 
 impl HedgeLimits {
-    /// Updates the budget from the running total of requests. It is called for each report to the server.
+    /// Updates the hedging budget from the running total of requests. Called each time the edge reports its
+    /// counters to the server.
     pub(crate) fn observe_requests(&self, total: u64, now: Instant) {
         let mut budget = self.budget.lock();
         budget.advance(now);
@@ -80,8 +82,8 @@ impl Budget {
 }
 
 impl Suspect<'_> {
-    /// Whether this request probably caused the hang, because it has the same URL as the node's
-    /// longest-waiting suspect.
+    /// Whether this request probably caused the hang. That is assumed if it has the same URL as the suspect
+    /// that has waited longest at the same node.
     pub(crate) fn is_likely_cause(&self) -> bool {
         let waiting_urls = self.limits.waiting_urls.lock();
         waiting_urls.range((self.key.0, 0)..).next().map(|(_, url)| url) == waiting_urls.get(&self.key)

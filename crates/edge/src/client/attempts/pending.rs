@@ -31,7 +31,8 @@ impl<'a> PendingRequest<'a> {
         Self { counters: None, path, is_subscription, upload, clock, started_at: clock.now() }
     }
 
-    /// Counts the request for the first environment that it is routed to.
+    /// Counts the request as accepted in an environment's `counters`. Only the first call has an effect, so a
+    /// request that is routed again is not counted twice.
     pub(crate) fn accept(&mut self, counters: &Rc<CounterHandle>) {
         if self.counters.is_none() {
             counters.record_accepted();

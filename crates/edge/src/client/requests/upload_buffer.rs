@@ -27,7 +27,7 @@ const MAX_BODY_BYTES: u64 = 256 << 20;
 /// Maximum memory and disk space that all buffered uploads of an edge may use in total.
 const MAX_TOTAL_MEMORY_BYTES: u64 = 128 << 20;
 const MAX_DISK_BYTES: u64 = 1 << 30;
-/// Disk space that uploads must leave free for the log and the images.
+/// Disk space that buffered uploads must leave free for the replicated log and for container images.
 const MIN_FREE_BYTES: u64 = 2 << 30;
 
 /// The memory and disk space that all workers share for buffering uploads. Uploads use unnamed temporary

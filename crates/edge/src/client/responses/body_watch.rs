@@ -1,5 +1,5 @@
-//! Detects a response that stalls after its head. A streamed page sends its status long before it is
-//! complete.
+//! Detects a response whose body stalls after the status and headers were sent. The status alone does not
+//! prove success, because a streamed page sends it long before the page is complete.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -58,8 +58,8 @@ impl BodyWatch {
         self.target.path()
     }
 
-    /// Records whether the edge is waiting for the application. If a wait has just ended, returns its
-    /// duration.
+    /// Records whether the edge is waiting for body data from the application. If a wait has just ended,
+    /// returns its duration. If not, returns zero.
     pub(super) fn set_silent(&mut self, is_silent: bool) -> Duration {
         if is_silent {
             self.silent_since.get_or_insert_with(Instant::now);

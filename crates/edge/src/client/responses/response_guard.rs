@@ -85,7 +85,7 @@ impl ResponseGuard {
         self.counters.iter_mut().for_each(|counters| counters.fail(fault));
     }
 
-    /// Records that the client stopped reading before the end of the body.
+    /// Records that the client disconnected or cancelled the request before the end of the response body.
     #[cold]
     pub(super) fn record_departure(&mut self, incoming: &mut Incoming) {
         // Count the response as complete if all bytes were sent. An HTTP/2 stream can end some time after its
