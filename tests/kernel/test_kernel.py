@@ -1,4 +1,7 @@
-"""The life of one server whose kernel enforces cgroup v2 and AppArmor. Its setup takes minutes, so the steps share it."""
+"""The life of one server whose kernel enforces cgroup v2 and AppArmor. Its setup takes minutes, so the steps share it.
+
+Checks that later steps do not depend on are subtests, so that one run reports all of their failures.
+"""
 
 import json
 import re
@@ -53,6 +56,7 @@ class Kernel(unittest.TestCase):
                 self.roll_out_under_load,
                 self.exceed_memory_in_build,
                 self.exceed_memory_in_instance,
+                self.world.provide_images,
                 self.create_database,
                 self.exceed_memory_in_query,
                 self.exceed_memory_in_database,
@@ -95,14 +99,14 @@ class Kernel(unittest.TestCase):
         self.assertEqual(self.containers("web"), instances)
 
     def create_database(self) -> None:
-        self.world.provide_images()
         self.temps("databases create db --for web --memory 512M")
         self.sql("create table orders as select generate_series(1, 1000) id")
 
     def exceed_memory_in_query(self) -> None:
         started_at = self.sql("select pg_postmaster_start_time()")
         with self.visitors("v2"):
-            output = self.sql(GREEDY_QUERY, "select 'the session has', count(*) from orders")
+            command = psql(GREEDY_QUERY, "select 'the session has', count(*) from orders")
+            output = self.world.run(f"{command} 2>&1").stdout
         self.assertRegex(output, r"(?s)ERROR: +out of memory.*the session has\|1000")
         self.assertEqual(self.sql("select pg_postmaster_start_time()"), started_at)
 
@@ -113,12 +117,12 @@ class Kernel(unittest.TestCase):
             \\setenv PID :pid
             \\! prlimit --pid "$PID" --data=unlimited
             {GREEDY_QUERY};"""
-        (copy,) = self.containers("db")
+        (copy,) = self.containers("postgres")
         with self.visitors("v2"):
             session = self.world.machine.run(f"echo {shlex.quote(script)} | docker exec -i {copy} psql -X", check=False)
             self.assertIn("connection to server was lost", session.stderr)
             self.wait_for("temps databases show db", "ran out of memory")
-            self.wait_for(psql("select count(*) from orders"), "1001")
+            self.wait_for_orders(1001)
 
     def reboot(self) -> None:
         self.sql("insert into orders values (1002)")
@@ -128,9 +132,9 @@ class Kernel(unittest.TestCase):
         self.world.machine.wait_for_boot()
         self.assertNotEqual(self.on_server("cat /proc/sys/kernel/random/boot_id"), boot_id)
         self.wait_for_page("v2")
-        self.wait_for(psql("select count(*) from orders"), "1002")
-        self.assertEqual(self.on_server("systemctl --failed --no-legend"), "")
+        self.wait_for_orders(1002)
         self.check_confinement()
+        self.assertEqual(self.on_server("systemctl --failed --no-legend"), "")
 
     def check_confinement(self) -> None:
         wait_until("both instances run", lambda: len(self.containers("web")) == 2, WAIT_SECONDS)
@@ -142,8 +146,10 @@ class Kernel(unittest.TestCase):
     def check_kernel_log(self) -> None:
         """Only the limits of cgroups have caused kills, never a shortage of the whole machine."""
         log = self.on_server("dmesg")
-        self.assertEqual(set(re.findall(r"oom-kill:constraint=(\w+)", log)), {"CONSTRAINT_MEMCG"})
-        self.assertNotIn('apparmor="DENIED"', log)
+        with self.subTest("the causes of OOM kills"):
+            self.assertEqual(set(re.findall(r"oom-kill:constraint=(\w+)", log)), {"CONSTRAINT_MEMCG"})
+        with self.subTest("AppArmor denies nothing"):
+            self.assertFalse(re.findall(r'apparmor="DENIED".*', log))
 
     @contextmanager
     def visitors(self, *versions: str) -> Iterator[None]:
@@ -161,8 +167,9 @@ class Kernel(unittest.TestCase):
         responses = log.read_text().splitlines()
         failures = Counter(response for response in responses if not response.endswith(" 200"))
         print(f"{failures.total()} of {len(responses)} requests failed")
-        self.assertEqual(failures, {})
-        self.assertEqual({line.split()[2] for line in responses if line.startswith("hello from")}, set(versions))
+        with self.subTest("the responses to visitors"):
+            self.assertEqual(failures, {})
+            self.assertEqual({line.split()[2] for line in responses if line.startswith("hello from")}, set(versions))
 
     def deploy(self, variables: str, step: str = "true", code: int = 0) -> str:
         self.world.run("mkdir -p web && cp /bin/busybox hello/hello web")
@@ -178,17 +185,21 @@ class Kernel(unittest.TestCase):
         self.assertEqual(result.returncode, code)
         return result.stdout
 
-    def sql(self, *statements: str) -> str:
-        return self.world.run(f"{psql(*statements)} 2>&1").stdout
+    def sql(self, statement: str) -> str:
+        return self.world.run(psql(statement)).stdout
 
     def on_server(self, command: str) -> str:
         return self.world.machine.run(command).stdout.strip()
 
-    def containers(self, project: str) -> set[str]:
-        return set(self.on_server(f"docker ps --quiet --filter label=dev.temps.project={project}").split())
+    def containers(self, process: str) -> set[str]:
+        return set(self.on_server(f"docker ps --quiet --filter label=dev.temps.process={process}").split())
 
     def wait_for_page(self, version: str) -> None:
         self.wait_for(f"curl -fsS -m 60 {PAGE}", f"hello from {version}")
+
+    def wait_for_orders(self, count: int) -> None:
+        """Also waits for the promotion, because Patroni first starts a stopped primary as a read-only standby."""
+        self.wait_for(psql("select count(*) from orders where not pg_is_in_recovery()"), str(count))
 
     def wait_for(self, command: str, text: str) -> None:
         wait_until(f"{command} prints {text}", lambda: text in self.world.run(command, check=False).stdout, WAIT_SECONDS)

@@ -6,7 +6,8 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path
 
-from world import Server, World, host
+from base_image import write_smaller_copy
+from world import Server, World, artifacts, host
 from world.laptop import GATEWAY_IP, Laptop
 
 MEMORY_MIB = 2048
@@ -38,7 +39,9 @@ class VirtualMachine(Server):
 
     def journal(self) -> str:
         console = self._root.with_suffix(".console").read_text(errors="replace").splitlines()[-20:]
-        return "\n".join([*console, super().journal()])
+        command = """docker ps --all --format '{{.ID}} {{.Names}} {{.Status}}' | while read -r id description; do
+            echo "--- $description"; docker logs --tail 30 "$id" 2>&1; done"""
+        return "\n".join([*console, super().journal(), self.run(command, check=False).stdout])
 
     def _make_disk(self) -> None:
         root = self._root
@@ -86,3 +89,10 @@ class EmulatedWorld(World):
         self.machine.boot(self._laptop, self._cleanup)
         self._services.publish([self.machine])
         return self.machine
+
+    def provide_images(self) -> None:
+        """Loads the stand-in for restic's image, and one for Debian's that suffices only for PostgreSQL."""
+        debian = self._directory / "debian.tar"
+        write_smaller_copy(artifacts.debian_image(), debian)
+        self.machine.feed(debian, "docker import - debian:13-slim")
+        self.machine.feed(artifacts.restic_image(), "docker import - restic/restic:0.18.1")
