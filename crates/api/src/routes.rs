@@ -10,7 +10,8 @@ use crate::context::ApiContext;
 use crate::peer::PeerService;
 use crate::scrape::scrape;
 
-/// Returns all routes of a node, to be passed to [`crate::guard`].
+/// Returns all HTTP and gRPC routes of a node. Pass them to [`crate::guard`], which adds the credential
+/// check.
 #[must_use]
 pub fn routes(context: ApiContext) -> Routes {
     let peer_server = PeerServer::new(PeerService::new(context.clone()))

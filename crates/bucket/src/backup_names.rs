@@ -1,4 +1,4 @@
-//! The names of the cluster's scheduled backups. They sort chronologically.
+//! The file names of the cluster's scheduled backups. Sorting the names sorts the backups by time.
 
 use jiff::Timestamp;
 use temps_core::model::Millis;
@@ -9,8 +9,9 @@ pub const PREFIX: &str = "temps-";
 const SUFFIX: &str = ".age";
 const ERA_MARK: &str = "-recovery";
 
-/// Returns the file name for a backup. It includes `era`, the number of recoveries so far, because machines
-/// from before a recovery may come back and keep saving their own backups.
+/// Returns the file name for a backup. `era` is the number of recoveries so far. It is part of the name so
+/// that the cluster's backups can be distinguished from those of its old machines, which may come back after
+/// a recovery and keep saving backups.
 #[must_use]
 pub fn name(taken_at: Millis, era: u32) -> String {
     let timestamp =
@@ -40,7 +41,7 @@ pub fn select(mut files: Vec<StoredObject>) -> Vec<StoredObject> {
 /// Lists the names of the scheduled backups in a destination, oldest first.
 ///
 /// # Errors
-/// Fails if the destination is unavailable or refuses.
+/// Fails if the destination is unavailable or rejects the request.
 pub async fn list(store: &ObjectStore) -> Result<Vec<String>, Error> {
     Ok(select(store.list(PREFIX).await?).into_iter().map(|file| file.name).collect())
 }

@@ -21,14 +21,14 @@ use self::transport::{HttpClient, read_body, with_retries};
 use self::upload::Upload;
 use crate::{Error, ErrorKind, StoredObject, without_bucket_in_endpoint};
 
-/// Lifetime of a signed URL. A transfer that has started may run longer.
+/// Lifetime of a signed URL. A request must start within this time, but its transfer may take longer.
 const SIGNATURE_SECONDS: u64 = 15 * 60;
 /// Header with an upload's checksum, which the store verifies. AWS requires it in buckets with Object Lock
 /// retention.
 const CONTENT_MD5: &str = "content-md5";
 /// Size limit for one page of a listing. A page has up to 1,000 keys of up to 1,024 bytes each.
 const MAX_PAGE_BYTES: usize = 8 << 20;
-/// Limit on the pages of one listing. It is enough for about 5 TB of images.
+/// Maximum number of pages in one listing. This is enough to list about 5 TB of container images.
 const MAX_PAGES: usize = 10_000;
 
 /// A client for one bucket. Object keys are relative to the destination's prefix. Every method fails if the
@@ -63,7 +63,7 @@ impl Bucket {
         Ok(Self(Arc::new(Shared { address, prefix, access_key, secret_key, http: HttpClient::new()? })))
     }
 
-    /// Replaces an object with all of `content`, which is never held in memory as a whole.
+    /// Creates or replaces an object. Streams `content` from its start, instead of loading it into memory.
     pub async fn put(&self, key: &str, content: impl Read + Seek + Send + 'static) -> Result<(), Error> {
         let upload =
             Upload::new(content).await.map_err(|e| Error::other(format!("cannot read the upload: {e}")))?;
@@ -74,8 +74,8 @@ impl Bucket {
         with_retries(send).await.map(drop)
     }
 
-    /// Starts a download. `range` is the value of a `Range` header. The caller must handle errors that occur
-    /// while it reads the body.
+    /// Starts a download. `range` is the value of a `Range` header. Errors that occur while the body is read
+    /// are not retried, so the caller must handle them.
     pub async fn open(&self, key: &str, range: Option<&HeaderValue>) -> Result<Response<Incoming>, Error> {
         let send = || {
             let request = self.sign(Method::Get, self.url(key), &[], &[]);
@@ -127,8 +127,8 @@ impl Bucket {
         Err(Error::other(format!("the list of objects has more than {MAX_PAGES} pages")))
     }
 
-    /// Rewrites the error of a list request that failed with status 404, so that callers never mistake it for
-    /// an empty list.
+    /// Rewrites the error of a list request that failed with status 404, so that callers do not treat it as
+    /// "not found" and assume that there are no objects.
     fn explain_list_error(&self, error: Error) -> Error {
         match error.kind {
             // The endpoint already includes a bucket, so the store has read our bucket name as an object key.

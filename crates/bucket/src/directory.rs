@@ -1,4 +1,5 @@
-//! The files of a destination that is a directory, such as a mounted network share. All functions block.
+//! Reads and writes the files of a backup destination that is a directory, such as a mounted network share.
+//! All functions do blocking I/O.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -9,8 +10,8 @@ use temps_identity::files::AtomicWrite;
 
 use crate::StoredObject;
 
-/// Writes a file below `root`. Never creates `root` itself, because it may be an unmounted network share, and
-/// the backups would then fill the local disk.
+/// Writes a file below `root`. Fails if `root` is missing, because it may be a network share that is not
+/// mounted. Creating it would let the backups fill the local disk.
 pub fn put(root: &Path, key: &str, content: &[u8]) -> io::Result<()> {
     let path = root.join(key);
     let dir = path.parent().unwrap_or(root);

@@ -1,4 +1,4 @@
-//! Why a request to a destination failed.
+//! The error type for requests to a backup destination.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +11,7 @@ pub struct Error {
     pub kind: ErrorKind,
     /// A message for users. It never contains credentials or a signed URL.
     pub reason: String,
-    /// The status of the store's response, if there was one.
+    /// The HTTP status of the store's response, if there was a response.
     pub status: Option<StatusCode>,
     pub(crate) retry_after: Duration,
 }
@@ -52,8 +52,8 @@ impl From<Error> for io::Error {
     }
 }
 
-/// Returns the message of the innermost error. The outer errors of HTTP clients only name the step that
-/// failed.
+/// Returns the message of the innermost error, because the outer errors of an HTTP client name only the step
+/// that failed, not the cause.
 #[must_use]
 pub fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)

@@ -1,11 +1,12 @@
-//! Turns the flags that describe a destination into a [`BackupTarget`].
+//! Converts the command-line flags that describe a backup destination into a [`BackupTarget`].
 
 use temps_core::model::{BackupTarget, Redacted};
 use url::Url;
 
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// The flags that describe a destination. An empty string means that the flag was not given.
+/// The command-line flags that describe a backup destination. An empty string means that the flag was not
+/// given.
 #[derive(Clone, Copy)]
 pub struct Location<'a> {
     /// `s3://BUCKET/PREFIX`, or a directory.
@@ -18,7 +19,7 @@ pub struct Location<'a> {
 
 impl Location<'_> {
     /// # Errors
-    /// Fails if a bucket has no keys or an invalid endpoint.
+    /// Fails if the destination is a bucket, and its access keys are missing or its endpoint is invalid.
     pub fn parse(self) -> Result<BackupTarget, String> {
         let Self { to, endpoint, region, access_key, secret_key } = self;
         let Some(address) = to.strip_prefix("s3://") else {
@@ -48,11 +49,11 @@ impl Location<'_> {
     }
 }
 
-/// Normalizes an endpoint URL that ends in the bucket's name, as the URLs shown by Cloudflare R2 do. Returns
-/// `None` for any other target.
+/// Returns `target` with the bucket's name removed from the end of its endpoint URL. Cloudflare R2 shows
+/// endpoints in that form. Returns `None` if the endpoint does not end in the bucket's name.
 ///
-/// The name moves from the endpoint to the start of the prefix, because earlier versions of Temps stored
-/// their files under that prefix.
+/// The name is added to the start of the key prefix. Earlier versions of Temps stored their files under that
+/// prefix, and those files must still be found.
 #[must_use]
 pub fn without_bucket_in_endpoint(target: &BackupTarget) -> Option<BackupTarget> {
     let mut plain = target.clone();

@@ -1,4 +1,4 @@
-//! The operations that buckets and directories share.
+//! A common interface to both kinds of backup destination: buckets and directories.
 
 use std::io::{self, Cursor};
 use std::path::Path;

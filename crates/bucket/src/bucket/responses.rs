@@ -1,5 +1,5 @@
-//! Reads the lists and errors that stores send. XML namespaces and unknown elements are ignored, because they differ
-//! between providers.
+//! Parses the object listings and error responses of S3-compatible stores. XML namespaces and unknown
+//! elements are ignored, because they differ between providers.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ impl Listing {
 }
 
 /// Parses an error response. Keeps only the error code and the message, because the other XML elements can
-/// contain the signed request.
+/// quote the signed request, which users must not see.
 pub(super) fn parse_error(head: &Parts, body: &[u8]) -> Error {
     let body = String::from_utf8_lossy(body);
     let document = Document::parse(body.trim_start()).ok();

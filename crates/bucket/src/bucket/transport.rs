@@ -1,5 +1,7 @@
-//! Sends requests to a store, and retries them. Redirects are not followed. Private IP addresses are allowed,
-//! because only admins can set an endpoint, and stores are often on the local network.
+//! Sends requests to an S3-compatible store, and retries them. Redirects are not followed.
+//!
+//! The endpoint may have a private IP address, because stores are often on the local network. This is safe
+//! because only admins can set an endpoint.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -31,7 +33,7 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delays between attempts. Retries are needed because even a healthy store fails a few requests.
 const RETRY_DELAYS_MS: [u64; 4] = [250, 1_000, 2_000, 4_000];
-/// Time limit for starting retries, measured from the first failure.
+/// No retry starts once this much time has passed since a request's first failure.
 const RETRY_WINDOW: Duration = Duration::from_secs(30);
 const MAX_ERROR_BYTES: usize = 64 << 10;
 
@@ -101,7 +103,7 @@ pub(super) async fn read_body(mut body: Incoming, max_bytes: usize) -> Result<Ve
     Ok(content)
 }
 
-/// Repeats a request after transient errors. All our requests are idempotent.
+/// Retries a request after transient errors. This is safe because all requests of this crate are idempotent.
 pub(super) async fn with_retries<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

@@ -167,8 +167,8 @@ async fn create(
 ) -> Result<Code, Failure> {
     let client = console.client()?;
     let link = to_link(console, args).await?;
-    // With `--replace`, link only once the new database is ready, so that the old URL keeps working until
-    // then.
+    // With `--replace`, link the application only after the new database is ready, so that it keeps using its
+    // old URL until then. With `--detach` the command does not wait, so it links at once.
     let links_later = args.replace && !wait.detach;
     let request = CreateDatabaseRequest {
         link: link.clone().filter(|_| !links_later),

@@ -153,7 +153,7 @@ pub(super) struct NoRollbackArgs {
 }
 
 impl NoRollbackArgs {
-    /// Returns the flag's value. Fails if it is set and a node is too old to support it.
+    /// Returns whether `--no-rollback` was given. Fails if it was given and a node is too old to support it.
     pub(super) async fn checked(self, console: &mut Console) -> Result<bool, Failure> {
         if self.no_rollback {
             versions::require(console, FORMAT_0_17, "--no-rollback").await?;

@@ -168,8 +168,9 @@ async fn verify_hash_chain(console: &mut Console) -> Result<Code, Failure> {
     Ok(if broken_index.is_none() { Code::Success } else { Code::Other })
 }
 
-/// Verifies the older entries, which predate the hash chain and have gaps in their indexes. Returns how many
-/// there are, and the index of the first entry that was changed, removed or inserted.
+/// Verifies the audit entries that are kept from before the start of the current hash chain. Some entries
+/// between them have been pruned, so each hash is checked separately. Returns the number of intact entries,
+/// and the index of the first entry that was changed, removed or inserted.
 async fn verify_older_entries(client: &Client) -> Result<(usize, Option<u64>), Failure> {
     let (mut count, mut after) = (0, 0);
     loop {

@@ -70,7 +70,7 @@ pub(crate) struct BucketArgs {
 }
 
 impl BucketArgs {
-    /// Builds a request in which only the location and the access keys are set.
+    /// Builds a request to add the backup destination `to`. Sets only its location and its access keys.
     pub(crate) fn into_request(
         self,
         console: &mut Console,
@@ -143,7 +143,8 @@ pub(crate) async fn make_default(
     name: &str,
     consent: ConfirmArgs,
 ) -> Result<(), Failure> {
-    // Wait for the first backup attempt, because the destination may have just been added.
+    // Wait until the first backup to this destination has succeeded or failed. A destination that was just
+    // added has no result yet.
     let is_untried =
         |place: &BackupPlace| place.name == name && place.last.is_none() && place.failure.is_empty();
     let (mut view, deadline) = (fetch(console).await?, Instant::now() + FIRST_BACKUP_TIMEOUT);

@@ -25,8 +25,9 @@ use crate::settings::GlobalArgs;
 use crate::watch::wait_for_interrupt;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long all remaining items must stay blocked before the command gives up. A block can be temporary: a new node
-/// cannot run anything in its first seconds, and a failed instance is restarted.
+/// The command gives up once no item of the recovery has been in progress for this long. It waits because an
+/// item may be blocked only briefly: a new node cannot run anything in its first seconds, and a failed
+/// instance is restarted.
 const BLOCKED_PATIENCE: Duration = Duration::from_secs(20);
 const REPEAT_ADVICE: &str = "to continue, repeat this command";
 

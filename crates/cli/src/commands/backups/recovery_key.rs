@@ -68,8 +68,8 @@ pub(in crate::commands) fn default_file(settings: &Settings, name: &str) -> Path
     settings.paths.config.with_file_name(format!("recovery-{name}.key"))
 }
 
-/// Creates the cluster's recovery key if it has none, and returns whether it did. If the key file already
-/// exists, uses the key in that file, because an interrupted call may have written it.
+/// Creates the cluster's recovery key if it has none, and returns whether it did. If `file` already exists,
+/// its key is reused, because an interrupted run of the command may have written it.
 pub(in crate::commands) async fn create_if_missing(
     console: &mut Console,
     file: &Path,
@@ -86,7 +86,7 @@ pub(in crate::commands) async fn create_if_missing(
     Ok(true)
 }
 
-/// Sends the public parts of the recovery key to the cluster.
+/// Sends the recovery key's age recipient and verifying key to the cluster. The private key is not sent.
 async fn set_key(client: &Client, key: &RecoverySecret) -> Result<(), Failure> {
     let request = SetRecoveryKeyRequest { recipient: key.recipient(), verifier: key.verifying_key() };
     client.send(&request, Api::set_recovery_key).await?;

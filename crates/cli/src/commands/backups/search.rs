@@ -43,7 +43,7 @@ pub struct FoundBackup {
 pub struct BackupSearch<'a, D> {
     pub destination: &'a D,
     pub key: &'a RecoverySecret,
-    /// Prints a line about a skipped file.
+    /// Prints a message for the user about a file that the search skipped.
     pub report: &'a mut dyn FnMut(&str),
 }
 
@@ -52,7 +52,8 @@ struct Scan {
     newest: Option<FoundBackup>,
     /// The highest era found, and the name of the newest backup from that era.
     last_era: Option<(u32, String)>,
-    /// The name of the newest file that was encrypted for another key, judging by the time in the name.
+    /// The name of the newest file that was encrypted for a different recovery key. Such a file cannot be
+    /// decrypted, so it is dated by the timestamp in its name.
     for_other_key: Option<String>,
     skipped: usize,
 }
@@ -72,11 +73,11 @@ impl Destination for ObjectStore {
 }
 
 impl<D: Destination> BackupSearch<'_, D> {
-    /// Returns the backup with this name, or else the cluster's newest.
+    /// Returns the backup called `name`, or the cluster's newest backup if `name` is `None`.
     ///
     /// # Errors
-    /// Fails if no backup is found, if a file cannot be downloaded, or if it is unclear which backup is the
-    /// right one, so that the user must name it.
+    /// Fails if no backup is found, or if a file cannot be downloaded. Also fails if the newest backup may be
+    /// the wrong choice; the user must then name a backup.
     pub async fn find(&mut self, name: Option<&str>) -> Result<FoundBackup, String> {
         let (location, files) = (self.destination.location(), self.list().await?);
         if let Some(name) = name {
@@ -116,7 +117,7 @@ impl<D: Destination> BackupSearch<'_, D> {
         Ok(newest)
     }
 
-    /// Returns the newest backup that is later than `chosen`, and not from an earlier era.
+    /// Returns the newest backup that was taken after `chosen`. Ignores backups from an earlier era.
     ///
     /// # Errors
     /// Fails if the destination cannot be read.
@@ -126,8 +127,8 @@ impl<D: Destination> BackupSearch<'_, D> {
         Ok(self.scan(&files).await?.newest.filter(|found| found.header.created_at > chosen.created_at))
     }
 
-    /// Reads the files in reverse name order. To save downloads, reads a file only if its name shows a later
-    /// time or a later era than the backups found so far.
+    /// Searches `files` for the newest valid backup, in reverse name order. To save downloads, reads a file
+    /// only if its name shows a later time or a later era than the backups found so far.
     async fn scan(&mut self, files: &[StoredObject]) -> Result<Scan, String> {
         let mut scan = Scan::default();
         for StoredObject { name, bytes, .. } in files.iter().rev() {
@@ -174,8 +175,8 @@ impl<D: Destination> BackupSearch<'_, D> {
         }
     }
 
-    /// Returns whether this backup uses the cluster's latest recovery key. The cluster records each of its
-    /// keys with a notice file in the destination.
+    /// Returns whether this backup uses the cluster's latest recovery key. Each time a key is set, the
+    /// cluster writes a marker file (a key notice) to the destination, with the time in its name.
     async fn is_last_key(&self, header: &BackupHeader) -> Result<bool, String> {
         let notices = self.destination.files(&header.files.dir(), "").await?;
         let times = notices.iter().filter_map(|file| header.files.verify_key_notice(&file.name));

@@ -54,7 +54,7 @@ pub(super) async fn fetch_url(
         versions::require(console, FORMAT_0_16, "--read-only").await?;
     }
     let mut url = console.client()?.send(request, Api::show_database_url).await?;
-    // Fill in the default user, because nodes before 0.16 do not send it.
+    // Fill in the default database user, because nodes older than 0.16 leave this field empty.
     if url.user.is_empty() {
         APP_ROLE.clone_into(&mut url.user);
     }
@@ -76,6 +76,6 @@ pub(super) async fn rotate(
     };
     confirm(console, &question, consent)?;
     console.client()?.send(&request, Api::rotate_database).await?;
-    // Wait for the rotation, even if it was already in progress.
+    // Wait even if the request changed nothing, because an earlier rotation may still be in progress.
     follow(console, name, DatabaseChanged::default(), Goal::Rotated, wait).await
 }

@@ -44,7 +44,7 @@ pub enum DatabasesCommand {
     /// List the databases
     #[command(visible_alias = "ls")]
     List,
-    /// Show a database's copies, backups, memory, connections and slowest statements
+    /// Show a database's copies, backups, memory, connections and slowest SQL statements
     Show {
         /// The database's name
         database: String,
@@ -215,14 +215,15 @@ pub struct LinkArgs {
     /// Give the application a read-only login
     #[arg(long, requires = "project", conflicts_with = "role")]
     pub(super) read_only: bool,
-    /// Overwrite the variable if it already has a value
+    /// Overwrite the application's URL variable if it already has a value
     #[arg(long, requires = "project")]
     pub(super) replace: bool,
 }
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct OptionArgs {
-    /// Number of copies: 1 or 3. A new database defaults to 3 if the cluster has at least three nodes
+    /// Number of copies, including the primary: 1 or 3. A new database defaults to 3 if the cluster has at
+    /// least three nodes
     #[arg(long, value_name = "N")]
     copies: Option<u32>,
     /// The memory limit of each copy. A new database defaults to 1G for PostgreSQL and 512M for Valkey

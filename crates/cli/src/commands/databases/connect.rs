@@ -102,7 +102,8 @@ async fn await_exit(mut client: Child) -> Result<Code, Failure> {
     loop {
         tokio::select! {
             status = client.wait() => return Ok(Code::Command(status?.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))),
-            // Ignore Ctrl-C here. The client receives it too, and cancels its query.
+            // Ignore Ctrl-C here, because the database client receives the signal too and uses it to cancel
+            // its query.
             () = wait_for_interrupt() => {}
         }
     }

@@ -1,5 +1,5 @@
-//! Reads and exports dumps. PostgreSQL's tools run on the primary's node, not on this computer, so their
-//! version always matches the server's.
+//! Reads and exports database dumps. PostgreSQL's tools run on the node of the database's primary, not on
+//! this computer, so their version always matches the server's.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};

@@ -23,8 +23,8 @@ use crate::screen::{Screen, escape};
 use crate::settings::ConfirmArgs;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// How long `rm` waits for the status of an import. The wait is limited so that a broken database can still be
-/// removed.
+/// How long `temps databases rm` waits for the status of an import. The wait is limited so that a broken
+/// database can still be removed.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, clap::Args)]
@@ -86,14 +86,14 @@ struct LoadOptions {
     /// Whether row-level security policies apply to the role `app`, which owns the tables
     #[arg(long, value_name = "MODE", value_parser = ["enforce", "owner-bypasses"])]
     row_security: Option<String>,
-    /// Number of parallel connections for loading a new database, up to 8
+    /// Number of parallel connections for importing into an empty database, up to 8
     /// [default: 2 to 4, depending on the primary's CPU cores]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
     jobs: Option<u8>,
 }
 
-/// The options of an operation, sent as JSON in the first line of its input. The remote program parses them
-/// as `ImportOptions`.
+/// The options of an import operation, sent as JSON in the first line of its input. The import program in the
+/// primary's container parses them as `ImportOptions`.
 #[derive(Default, Serialize)]
 struct Options {
     #[serde(flatten)]
@@ -111,7 +111,7 @@ struct Operation {
     input: mpsc::Sender<CommandInput>,
 }
 
-/// A line of an operation's output. Only the last has a result; the others report progress.
+/// One line of an import operation's output. Only the last line has a `result`; the others report progress.
 #[derive(Deserialize)]
 struct Report {
     text: String,
@@ -158,7 +158,7 @@ pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result
     perform(console, &args.database, "cutover", &options, None).await
 }
 
-/// Warns if removing the database would leave a replication slot on another server.
+/// Warns if removing the database would leave behind a replication slot on the source server of an import.
 pub(super) async fn warn_of_slot(console: &mut Console, database: &str) {
     let slot = async {
         let operation = Operation::start(console, database, "import-status").await.ok()?;
@@ -220,15 +220,15 @@ fn check_greeting(message: Option<CommandOutput>) -> Result<(), Failure> {
 }
 
 impl Operation {
-    /// Starts an operation, and waits for the empty line with which it signals that it is running.
+    /// Starts an import operation, and waits until it prints an empty line to signal that it is running.
     async fn start(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
         let mut operation = Self::open(console, database, name).await?;
         check_greeting(operation.output.message().await.map_err(ClientError::from)?)?;
         Ok(operation)
     }
 
-    /// Requests an operation without waiting for it to start. The first output message reports whether it
-    /// started.
+    /// Requests an import operation without waiting for it to start. The first output message reports whether
+    /// it started.
     async fn open(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
         let (output, input) = open(&console.client()?, database, name).await?;
         Ok(Self { output, input })
@@ -244,8 +244,8 @@ impl Operation {
         let typed = format!("{}\n", json!(options)).into_bytes().into();
         // Ignore a failed send, because the operation's output reports the cause.
         let _ = input.send(CommandInput { typed, ..CommandInput::default() }).await;
-        // This channel keeps the input open until the result has arrived, because closing it interrupts the
-        // operation.
+        // Keep the operation's input open until the result has arrived, because closing the input interrupts
+        // the operation. The upload thread does so by storing `input` in this channel when it is done.
         let (keep_open, _input) = oneshot::channel();
         std::thread::spawn(move || {
             if dump.is_none_or(|dump| upload(dump, &input)) {

@@ -31,8 +31,8 @@ pub(super) fn table(databases: &[Database]) -> String {
     table.render()
 }
 
-/// Formats a database. The `activity` sections come before the problems, so that the problems stay at the
-/// end.
+/// Formats a database's status as text. The `activity` sections are inserted before the problems and
+/// warnings, so that those are printed last.
 pub(super) fn describe(database: &Database, activity: Vec<String>, zone: &TimeZone) -> String {
     let has_detail = !database.detail.is_empty() && database.state() != Some(DatabaseState::Failed);
     let detail = if has_detail { format!(" ({})", database.detail) } else { String::new() };

@@ -62,7 +62,7 @@ pub struct RunArgs {
                   uses any serving instance"
 )]
 pub struct ExecArgs {
-    /// The instance, such as i7, followed by the program and its arguments
+    /// The program and its arguments, optionally preceded by an instance ID such as i7
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<String>,
     /// Use an instance of this process; defaults to `web`

@@ -105,9 +105,9 @@ pub(in crate::commands) async fn rollback(
         None => None,
     };
     let number = match target_number {
-        // Take the rollback target from the status only if neither `--keep-secrets` nor `--restore-secrets`
-        // is given. These flags can change the target, and the status reports the target for the default
-        // behaviour.
+        // Look up the default rollback target only if neither `--keep-secrets` nor `--restore-secrets` is
+        // given. With either flag, the cluster may choose a different target than the one in the
+        // environment's status.
         None if keep_secrets.is_none() => default_target(&client, &project, &environment).await?,
         number => number,
     };

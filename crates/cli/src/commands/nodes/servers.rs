@@ -28,8 +28,8 @@ const API_PORT: u16 = 7400;
 const EDGE_PEER_PORT: u16 = 7401;
 const REPEAT_ADVICE: &str = "to continue, repeat this command";
 
-// Flags that all three commands share. Do not make this a doc comment, because clap would use it as their
-// help text.
+// Flags shared by `cluster create`, `nodes add` and `nodes upgrade`. Do not make this a doc comment, because
+// clap would use it as their help text.
 #[derive(Clone, Debug, clap::Args)]
 struct CommonArgs {
     /// Inspect the machines and show the plan, but change nothing
@@ -41,7 +41,7 @@ struct CommonArgs {
     ssh: ssh::SshArgs,
 }
 
-/// Collects the problems that prevent a command, so that they are all reported at once.
+/// Collects the problems that prevent a command from running, so that they are all reported at once.
 #[derive(Default)]
 struct Problems(Vec<String>);
 
@@ -57,7 +57,7 @@ impl Problems {
         self.add([vec![failure.message], failure.help].concat().join("; "));
     }
 
-    /// Returns the value, or records the failure.
+    /// Returns the value if `result` is `Ok`. Otherwise records the failure as a problem and returns `None`.
     fn check<T>(&mut self, result: Result<T, Failure>) -> Option<T> {
         result.map_err(|failure| self.add_failure(failure)).ok()
     }

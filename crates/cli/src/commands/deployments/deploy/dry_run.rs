@@ -32,7 +32,8 @@ pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Co
         }
         None => describe_directory(console, job).await?,
     };
-    // Compute the route warnings locally, because a dry run has no environment status to read them from.
+    // Compute the warnings about old `[routes]` defaults locally. A real deployment reads them from the
+    // environment's status, which a dry run does not have.
     if job.file.legacy_defaults {
         for warning in route_warnings(&job.file.spec) {
             console.screen.warn(&warning);
@@ -44,8 +45,8 @@ pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Co
     };
     let (plan, refusal) = match plan {
         Ok(plan) => (plan, None),
-        // A real deployment would fail with this error too. Defer it until the settings are printed, because
-        // they help to explain it.
+        // Fail the dry run, because a real deployment would fail with this error too. Print the settings
+        // first, because they help to explain the error.
         Err(failure) if matches!(failure.code, Code::Usage | Code::Conflict | Code::Other) => {
             (None, Some(failure))
         }

@@ -49,7 +49,8 @@ pub struct AddArgs {
     consent: ConfirmArgs,
 }
 
-/// An existing node whose settings the new nodes copy. It also provides access to a cluster behind a jump host.
+/// An existing node whose settings are copied to the new nodes. Its SSH connection also gives access to the
+/// cluster's API if the cluster is behind a jump host.
 struct Model {
     machine: Machine,
     api: NodeApi,
@@ -181,8 +182,8 @@ async fn check_machine(
         .iter()
         .filter(|node| node.status() == Some(NodeState::Up))
         .filter_map(|node| node.control.parse::<SocketAddr>().ok());
-    // The API does not report a node's edge port, so assume the default if the node uses the default API
-    // port.
+    // Assume that a node with the default API port also uses the default edge peer port, because the API does
+    // not report that port. For other nodes, test only the API port.
     let edge_port = |address: SocketAddr| {
         (address.port() == super::API_PORT).then_some((address.ip(), super::EDGE_PEER_PORT))
     };

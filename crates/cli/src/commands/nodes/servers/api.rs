@@ -59,7 +59,7 @@ impl NodeApi {
         let to_failure =
             |reason: &str| machine.ssh.failure(&format!("no node of this cluster responds there: {reason}"));
         let status = status(&api.client).await.map_err(|failure| match failure.code {
-            // Replace the message, which would name the tunnel's local port instead of the machine.
+            // Replace the error message, because it names the SSH tunnel's local port instead of the machine.
             Code::Unreachable => {
                 to_failure("check `systemctl status temps` there, and `temps context list` here")
             }
@@ -69,7 +69,8 @@ impl NodeApi {
         Ok((api, node.ok_or_else(|| to_failure("it has not finished joining"))?, status))
     }
 
-    /// Returns this machine's node. Fails unless the node is up and has caught up with the log of `cluster`.
+    /// Returns this machine's node. Fails unless the node is up, and its replicated log has caught up with
+    /// that of the node to which `cluster` is connected.
     pub(super) async fn check_is_current(&self, cluster: &Client) -> Result<Node, Failure> {
         let (expected, own) = (status(cluster).await?, status(&self.client).await?);
         if !own.quorum || own.index < expected.index {
@@ -93,7 +94,8 @@ pub(super) async fn is_reachable(machine: &Machine, token: &ApiToken) -> bool {
         .is_ok()
 }
 
-/// Repeats `check` until it passes, and reports what it waits for.
+/// Retries `check` until it succeeds or `limit` has elapsed. If that takes longer than `QUIET_TIME`, prints
+/// the check's error as the reason for waiting.
 pub(super) async fn wait_until(
     ssh: &Ssh,
     limit: Duration,

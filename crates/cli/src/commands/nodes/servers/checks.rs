@@ -12,8 +12,8 @@ use super::{API_PORT, EDGE_PEER_PORT, Problems};
 /// The oldest supported glibc version, which is that of Ubuntu 22.04.
 const MIN_GLIBC: (u32, u32) = (2, 35);
 const MIN_DOCKER: (u32, u32) = (20, 10);
-/// Minimum memory of a node. A 512 MB machine passes, although it reports less because the kernel reserves
-/// some memory.
+/// Minimum memory of a node. It is below 512 MB so that a 512 MB machine is accepted: such a machine reports
+/// less, because the kernel reserves some memory.
 const MIN_MEMORY_BYTES: u64 = 400_000_000;
 const MIN_FREE_BYTES: u64 = 2_000_000_000;
 const MAX_CLOCK_ERROR_SECONDS: u64 = 120;
@@ -21,7 +21,8 @@ const MAX_CLOCK_ERROR_SECONDS: u64 = 120;
 pub(super) fn check_new_node(machine: &Machine, problems: &mut Problems) {
     let mut found = system_problems(&machine.system);
     for port in [80, 443, API_PORT, EDGE_PEER_PORT] {
-        // Accept ports that Temps itself holds. An interrupted command may have opened them already.
+        // Accept ports on which Temps itself listens, because an interrupted run of this command may already
+        // have started Temps.
         let is_own =
             |program: &str| machine.temps.version.is_some() && matches!(program, "temps" | "systemd");
         if let Some((_, program)) =

@@ -45,8 +45,8 @@ pub(crate) async fn run(console: &mut Console, args: CreateArgs) -> Result<Code,
                 .warn("a cluster of two machines accepts no changes while either is down; use one or three");
         }
         if args.common.dry_run {
-            // Tell the user if this dry run has not tested `--backups`. A dry run reads the destination only
-            // during a recovery, to look for saved packages.
+            // Tell the user if this dry run has not tested the `--backups` destination. A dry run reads the
+            // destination only with `--recover`, and only if it has to look for saved packages there.
             let is_read = setup.recovery.is_some() && !args.common.packages.is_named(console);
             if args.backups.backups.is_some() && !is_read {
                 console.screen.note(
@@ -79,7 +79,8 @@ async fn inspect(console: &mut Console, args: &CreateArgs) -> Result<Setup, Fail
 
     let targets = args.machines.iter().map(|machine| args.common.ssh.target(machine)).collect();
     let mut machines = machine::inspect_all(console, targets, &mut problems).await?;
-    // Put the founder and the members first, so that a repeated command may list the machines in any order.
+    // Sort the founder first, followed by the machines that have already joined. This lets the user list the
+    // machines in any order when repeating the command.
     machines.sort_by_key(|machine| (machine.temps.config.founded.is_none(), !machine.is_member()));
     if let Some(first) = machines.first_mut()
         && let Some(current) = current_domain(first).await
@@ -93,8 +94,8 @@ async fn inspect(console: &mut Console, args: &CreateArgs) -> Result<Setup, Fail
     let founder = machines
         .first()
         .filter(|machine| machine.is_member() && machine.temps.config.founded.as_ref() == Some(&start));
-    // Without a known founder, report a machine as belonging to another cluster only if all machines were
-    // inspected. A machine whose inspection failed could be the missing founder.
+    // If no founder was found, report a machine as belonging to another cluster only if every inspection
+    // succeeded. A machine that could not be inspected may be this cluster's founder.
     let is_complete = machines.len() == args.machines.len();
     for machine in &machines {
         if !machine.is_member() {
@@ -156,7 +157,8 @@ async fn create(console: &mut Console, args: &CreateArgs, setup: &Setup) -> Resu
     problems
         .into_result()
         .map_err(|failure| Failure { message: "not all machines can join:".to_owned(), ..failure })?;
-    // Forget machines that are not in this cluster. The context may have belonged to the lost cluster.
+    // Remove the saved SSH targets of machines that are not in this cluster. After a recovery, the CLI
+    // context may still list the machines of the lost cluster.
     known_machines::forget(&console.settings, |name| !existing.iter().any(|node| node.name == name));
     plan::remember(console, nodes)?;
     packages.save_signer(&console.settings)?;
@@ -166,8 +168,8 @@ async fn create(console: &mut Console, args: &CreateArgs, setup: &Setup) -> Resu
     }
     install::support_addresses(nodes, &api.client).await?;
     services.set_up(console, nodes).await?;
-    // Resume the recovery now that all machines have joined. The new nodes may have the memory or the labels
-    // that the first node lacked.
+    // Resume an incomplete recovery now that all machines have joined. Applications that could not run on the
+    // first node may find the memory or the node labels that they need on the new nodes.
     if let Some(recovery) = unfinished_recovery
         && !recovery.run(ssh).await?
     {
@@ -193,8 +195,8 @@ async fn read_admin_token(machine: &Machine) -> Result<ApiToken, Failure> {
     })
 }
 
-/// Saves the login in a context that no other cluster uses. The context of a recovery rehearsal does not
-/// become the current context.
+/// Saves the login in a CLI context that no other cluster uses, and makes that context the current one. A
+/// recovery rehearsal does not switch the current context.
 fn log_in(
     console: &mut Console,
     args: &CreateArgs,

@@ -21,8 +21,8 @@ use crate::screen::escape;
 const JOIN_TOKEN_TTL_MS: u64 = 10 * 60 * 1000;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Opens and tests the ports, and installs the packages. If `nodes` will join an existing cluster, `peer` is
-/// a node of that cluster.
+/// Opens and tests the nodes' ports, and installs Docker and Temps. If `nodes` will join an existing cluster,
+/// `peer` is a node of that cluster.
 pub(super) async fn prepare(
     nodes: &[NewNode],
     peer: Option<(&Machine, IpAddr)>,
@@ -68,8 +68,9 @@ async fn install(node: &NewNode, peers: &[IpAddr], packages: &Packages) -> Resul
     Ok(())
 }
 
-/// Returns Docker's `daemon.json`. If a `needed` address is in Docker's default bridge range, 172.17.0.0/16,
-/// the file selects another range. The bridge would otherwise make that address unreachable.
+/// Returns the content of Docker's `daemon.json`. `needed` lists the addresses that the machine must be able
+/// to reach. If one of them is in Docker's default bridge range, 172.17.0.0/16, the file selects another
+/// range, so that the bridge does not make that address unreachable.
 fn engine_config(mtu: Option<u32>, mut needed: impl Iterator<Item = IpAddr>) -> String {
     let mut config = json!({ "live-restore": true });
     if let Some(mtu) = mtu.filter(|mtu| *mtu < 1500) {
@@ -97,8 +98,8 @@ pub(super) async fn configure(node: &NewNode, start: &Start, join_token: &str) -
     ssh.run(&["configure", &config, join_token]).await.map(drop)
 }
 
-/// Joins a node through `endpoint`, unless it is already a member. Copies the container firewall from
-/// `model`.
+/// Joins `node` to the cluster through `endpoint`, unless it is already a member. If the existing node
+/// `model` is given, its container firewall settings are copied to the new node first.
 pub(super) async fn join(
     node: &NewNode,
     model: Option<&Machine>,
@@ -149,8 +150,8 @@ pub(super) async fn support_addresses(nodes: &[NewNode], cluster: &Client) -> Re
     if addresses.iter().any(|address| needs_address_helper(&address.method, &address.provider)) {
         start_address_helpers(nodes).await?;
     }
-    // Wait for each address to settle, but do not check that it works. `temps doctor` runs next, and reports
-    // any that do not.
+    // Wait until each public address points to a node, but do not fail if one has a problem. `temps doctor`
+    // runs next, and reports such problems.
     for address in addresses {
         wait_until_settled(cluster, &address.address).await?;
     }

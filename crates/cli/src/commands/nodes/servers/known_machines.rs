@@ -1,4 +1,4 @@
-//! Remembers how SSH reaches each node, in `machines.toml` beside the user's configuration.
+//! Stores each node's SSH destination and options in `machines.toml`, next to the user's configuration file.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ use crate::settings::{Settings, write_private_file};
 /// SSH targets, keyed by node name.
 pub(super) type Targets = BTreeMap<String, Target>;
 
-/// Returns the targets of the current context.
+/// Returns the saved SSH targets of the current CLI context.
 pub(super) fn load(settings: &Settings) -> Result<Targets, Failure> {
     Ok(load_contexts(&path(settings))?.remove(&settings.context().value).unwrap_or_default())
 }
@@ -23,8 +23,8 @@ pub(super) fn store(settings: &Settings, targets: Targets) -> Result<(), Failure
     change(settings, |saved| saved.extend(targets))
 }
 
-/// Forgets the machines of removed nodes, because somebody else may rent them next. Errors are ignored:
-/// commands skip stale entries.
+/// Deletes the saved SSH targets of removed nodes, because their machines may be rented to somebody else
+/// next. Errors are ignored, because commands skip stale entries anyway.
 pub(crate) fn forget(settings: &Settings, is_gone: impl Fn(&str) -> bool) {
     if path(settings).exists() {
         let _ = change(settings, |saved| saved.retain(|name, _| !is_gone(name)));

@@ -57,16 +57,17 @@ pub(super) struct Network {
 }
 
 pub(super) struct Installation {
-    /// The version of the Debian package.
+    /// The version of the installed Temps package. `None` if Temps is not installed.
     pub(super) version: Option<String>,
-    /// Identifies the machine's cluster. `None` if it belongs to none.
+    /// The checksum of the cluster's CA certificate, which identifies the machine's cluster. `None` if the
+    /// machine belongs to no cluster.
     pub(super) cluster: Option<String>,
     pub(super) config: ServerConfig,
     pub(super) is_running: bool,
     pub(super) is_upgrade_pending: bool,
-    /// The checksum of the last uploaded package.
+    /// The checksum of the Temps package that was last uploaded to the machine. Empty if there is none.
     pub(super) uploaded: String,
-    /// The public key that signed the packages previously installed on the machine.
+    /// The public key, saved on the machine, with which future Temps packages must be signed.
     pub(super) signer: Option<Signer>,
     /// The state of the container firewall's systemd unit, such as `enabled` or `masked`.
     pub(super) firewall_state: String,

@@ -52,8 +52,8 @@ pub(super) async fn choose(
     let (mut unproven, mut first_blocked) = (None, None);
     for addresses in candidates {
         let nodes: Vec<_> = machines.iter().zip(addresses.iter().copied()).collect();
-        // On machines with ufw, the Temps ports are not open yet, so test those machines by ping or SSH
-        // instead.
+        // Test machines that run the ufw firewall by ping or on their SSH port, because ufw still blocks the
+        // Temps ports.
         let (closed, open): (Vec<_>, Vec<_>) =
             nodes.iter().copied().partition(|(machine, _)| machine.network.has_ufw);
         let blocked = blocked_ports(&nodes, &open).await?;
@@ -86,7 +86,7 @@ pub(super) async fn blocked_ports(
     Ok(try_join_all(sources.iter().map(test)).await?.into_iter().flatten().collect())
 }
 
-/// Returns a problem if `source` cannot reach all of `ports`.
+/// Returns a message that names the `ports` that `source` cannot reach, or `None` if it reaches them all.
 pub(super) async fn describe_blocked(
     source: &Machine,
     ports: &[(IpAddr, u16)],
@@ -144,8 +144,8 @@ fn possible_addresses(machine: &Machine, network: Option<IpNet>) -> Vec<IpAddr> 
     addresses
 }
 
-/// Returns the combinations of addresses that could be in one network. Each combination has one address per
-/// machine, taken from that machine's `options`.
+/// Returns the ways to choose one address per machine so that all chosen addresses could be in the same
+/// network. `options` lists the possible addresses of each machine.
 fn candidates(options: &[Vec<IpAddr>], anchor: Option<IpAddr>) -> Vec<Vec<IpAddr>> {
     let anchors = anchor.map_or_else(|| options.first().cloned().unwrap_or_default(), |anchor| vec![anchor]);
     let nearest = |anchor: IpAddr, own: &[IpAddr]| {
@@ -154,8 +154,8 @@ fn candidates(options: &[Vec<IpAddr>], anchor: Option<IpAddr>) -> Vec<Vec<IpAddr
             own.len() == 1
                 || is_same_kind && (is_public(anchor) || common_prefix(anchor, **ip) >= MIN_PRIVATE_PREFIX)
         };
-        // For public addresses, choose the machine's first address, because the later ones may be floating
-        // IPs.
+        // Among public addresses, choose the machine's first, because the later ones may be floating IPs that
+        // can move to another machine.
         let distance = |ip: &&IpAddr| if is_public(anchor) { 0 } else { 128 - common_prefix(anchor, **ip) };
         own.iter().filter(is_near).min_by_key(distance).copied()
     };

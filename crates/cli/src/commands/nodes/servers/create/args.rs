@@ -52,7 +52,7 @@ pub struct CreateArgs {
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct CertificateArgs {
     /// Agree to the terms of service of Let's Encrypt, or of the server given with --acme-directory. Without
-    /// this flag, the command asks if it runs on a terminal
+    /// this flag, you are asked to agree when the command runs in a terminal
     #[arg(long)]
     pub(super) agree_to_terms: bool,
     /// Contact email address for the ACME account

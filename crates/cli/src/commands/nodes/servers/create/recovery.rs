@@ -1,4 +1,4 @@
-//! Finds the packages for a recovery, and runs `temps recover` on the first machine.
+//! Finds the Temps packages to install for a recovery, and runs `temps recover` on the first machine.
 
 mod mounted;
 mod saved_packages;
@@ -24,7 +24,7 @@ use crate::commands::nodes::servers::ssh::Ssh;
 use crate::exit::Failure;
 use crate::screen::escape;
 
-/// The first version that verifies which cluster wrote a backup. Earlier versions would accept another
+/// The first Temps version that verifies which cluster wrote a backup. Earlier versions would accept another
 /// cluster's backup.
 const FIRST_VERIFYING_VERSION: (u64, u64) = (0, 17);
 
@@ -32,7 +32,8 @@ pub(super) struct Recovery {
     key: RecoverySecret,
     target: BackupTarget,
     backup: Option<String>,
-    /// The arguments of the remote step `recover`. They include secret keys.
+    /// The command to run through SSH: the script function `recover`, followed by its arguments. The
+    /// arguments include secret keys.
     words: Vec<String>,
 }
 
@@ -65,8 +66,9 @@ impl Recovery {
         Ok(Self { key, target, backup: backups.backup, words })
     }
 
-    /// Like [`Packages::load`], but prefers the packages that the lost cluster saved in its backup
-    /// destination over those in `dist`.
+    /// Downloads the Temps packages that the lost cluster saved in its backup destination. Uses
+    /// [`Packages::load`] instead if the user has named a package location. If the download fails, falls back
+    /// to any packages in the local `dist` directory.
     pub(super) async fn load_packages(
         &self,
         console: &mut Console,

@@ -35,7 +35,8 @@ pub(super) struct Services {
 }
 
 impl Services {
-    /// Reads the files that the flags name.
+    /// Builds the service settings from the flags and from the files that they name. Reports invalid values in
+    /// `problems`.
     pub(super) fn read(console: &mut Console, args: &CreateArgs, problems: &mut Problems) -> Self {
         let CreateArgs { domain, certificates, address, method, backups, .. } = args.clone();
         let root = certificates.acme_root.and_then(|path| problems.check(domains::read_pem(console, &path)));
@@ -114,8 +115,8 @@ impl Services {
         steps.into_iter().flatten().collect()
     }
 
-    /// Tests the backup destination. This runs before the cluster is created, so that after a failure the machines can
-    /// still be used for a recovery.
+    /// Tests the backup destination before the cluster is created. If the test fails, the machines belong to
+    /// no cluster yet, so the user can still run the command with `--recover` on them.
     pub(super) async fn check_destination(&self, ssh: &Ssh) -> Result<(), Failure> {
         let Some(AddBackupPlaceRequest { to, endpoint, region, access_key, secret_key, .. }) =
             &self.destination

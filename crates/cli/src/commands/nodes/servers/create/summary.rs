@@ -90,8 +90,8 @@ pub(super) async fn print(
             .warn("applications get no certificates until you run  temps cluster acme --agree-to-terms");
     }
     warn_about_login(console, nodes, token).await;
-    // Ignore DNS and certificates in the exit code, because the user has had no chance to add the records
-    // yet.
+    // Leave DNS and certificate findings out of the exit code, because the user has had no chance to add the
+    // DNS records yet.
     findings.retain(|finding| !matches!(finding.check.as_str(), "dns" | "certificates"));
     Ok(doctor::exit_code(&findings))
 }

@@ -1,4 +1,4 @@
-//! Reads a destination that is a directory on a machine, through SSH.
+//! Reads a backup destination that is a directory on a remote machine, through SSH.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,8 +7,8 @@ use temps_bucket::StoredObject;
 use crate::commands::backups::Destination;
 use crate::commands::nodes::servers::ssh::Ssh;
 
-/// Size of the chunks in which a file is read. A Base64-encoded chunk must fit within the output limit of a
-/// remote step.
+/// Size of the chunks in which a file is read. A Base64-encoded chunk must fit within
+/// `ssh::MAX_OUTPUT_BYTES`, the output limit of one remote command.
 const PART_BYTES: usize = 8 << 20;
 
 pub(super) struct MountedDirectory<'a> {

@@ -1,4 +1,4 @@
-//! Downloads the packages that a lost cluster saved in its backup destination.
+//! Downloads the Temps packages that a lost cluster saved in its backup destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use crate::commands::nodes::servers::packages::Package;
 /// The architectures and the version for which the new machines need packages.
 pub(super) struct Needs<'a> {
     pub(super) architectures: BTreeSet<&'a str>,
-    /// The required version. Set if an interrupted command has already recovered the cluster on the first
-    /// machine, whose version the other machines must match.
+    /// The exact Temps version to install. Set if an interrupted run has already recovered the cluster on the
+    /// first machine, because the other machines must get the same version.
     pub(super) version: Option<&'a str>,
 }
 
-/// Downloads the packages of the oldest suitable version that can read the backup. Returns that version, and
-/// its verified packages by architecture.
+/// Downloads the oldest saved Temps version that can read the backup and satisfies `needs`. Returns that
+/// version, and its verified packages by architecture.
 pub(super) async fn download(
     destination: &impl Destination,
     backup: &BackupHeader,
