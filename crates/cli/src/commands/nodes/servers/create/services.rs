@@ -35,8 +35,8 @@ pub(super) struct Services {
 }
 
 impl Services {
-    /// Builds the service settings from the flags and from the files that they name. Reports invalid values in
-    /// `problems`.
+    /// Builds the service settings from the flags and from the files that they name. Reports invalid values
+    /// in `problems`.
     pub(super) fn read(console: &mut Console, args: &CreateArgs, problems: &mut Problems) -> Self {
         let CreateArgs { domain, certificates, address, method, backups, .. } = args.clone();
         let root = certificates.acme_root.and_then(|path| problems.check(domains::read_pem(console, &path)));
