@@ -91,8 +91,8 @@ pub fn draft(directory: &Directory, options: InitOptions<'_>) -> Result<InitialF
     Ok(InitialFile { project, builder, summary, notes, needs, variables, text: document.text() })
 }
 
-/// Adds the settings that satisfy `need`. If they would make the file invalid, advises a manual setup
-/// instead.
+/// Adds the settings that satisfy `need` to `document`. If they would make `temps.toml` invalid, replaces the
+/// need's remedies with advice to set it up by hand.
 fn meet(document: &mut Document, need: &mut Need) {
     let mut trial = document.clone();
     need.settings()
@@ -111,8 +111,8 @@ fn meet(document: &mut Document, need: &mut Need) {
     }
 }
 
-/// Chooses how to build the project. Prefers its own Dockerfiles, unless they do not suit production and a
-/// generated one does.
+/// Chooses how to build the project. Prefers the project's own Dockerfiles. Switches to a generated
+/// Dockerfile if that suits production and the project's own do not.
 fn choose_build(
     directory: &Directory,
     options: InitOptions<'_>,
@@ -174,8 +174,8 @@ fn examine(
             AvailableRuntimes::Both,
         )?,
     };
-    // Write the detected workspace member to `temps.toml`, so that commands run in the workspace root and the
-    // other applications are not examined.
+    // Write the detected workspace member to `temps.toml` and start over. Commands then run in the workspace
+    // root, and the workspace's other applications are not examined.
     if let BuildPlan::Image { generated: Some(detected), .. } = &plan
         && let Some(member) = detected.decisions.iter().find(|decision| decision.subject == "workspace")
         && file.build.steps.member.is_none()
@@ -188,7 +188,7 @@ fn examine(
         tree,
         NeedsInput { file: &file, plan: &plan, context: directory, cluster_variables },
     );
-    // Apply the start command and examine again, because the image and other requirements depend on it.
+    // Add the detected start command and start over, because the image and the other needs depend on it.
     if let Some(mut command) = report.needs.iter().find(|need| need.name == Need::COMMAND).cloned() {
         meet(&mut document, &mut command);
         if document.parse().is_ok_and(|changed| changed.spec != file.spec) {

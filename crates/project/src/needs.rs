@@ -1,8 +1,8 @@
-//! Finds what an application needs in order to work, such as a database or a secret key, however it is built.
+//! Finds an application's needs: things that it requires to work, such as a database or a secret key.
 //!
-//! [`project`] collects the facts once, and the [`rules`] evaluate them. The application is never run, so a need can
-//! be wrong. Each need therefore names its evidence and can be dismissed, and none stops a deployment. Do not add
-//! more rules: the failed deployment reports what they miss.
+//! [`project`] collects facts, and the [`rules`] evaluate them. The application is never run, so a need can
+//! be wrong. Each need therefore names its evidence, can be dismissed, and never blocks a deployment. Do not
+//! add more rules: if they miss a need, the deployment fails and reports the cause.
 
 mod code;
 mod platforms;
@@ -24,7 +24,7 @@ use crate::detect::{self, Tree};
 use crate::file::ProjectFile;
 use crate::{Directory, build_plan::BuildPlan, pattern};
 
-/// Maximum total bytes that all rules may search. This is enough for the largest project that is read.
+/// Maximum total bytes that the rules' searches may scan. This suffices for the largest accepted project.
 const MAX_SEARCHED_BYTES: u64 = 2 << 30;
 /// The message for a project that has exceeded the search budget.
 pub const NOT_EXAMINED: &str = "the application's needs were not examined, because that would take too long";
@@ -76,8 +76,8 @@ pub struct Setting {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Certainty {
     Certain,
-    /// Commented out until `--provision` has run and the given variable has a value. Enabling the setting
-    /// earlier could make the cluster reject a deployment that would otherwise work.
+    /// Commented out until `temps init --provision` has run and the named variable, if any, has a value.
+    /// Enabling the setting earlier could make the cluster reject a deployment that would work without it.
     Waiting(Option<String>),
     Guess,
 }
@@ -87,8 +87,8 @@ pub enum Certainty {
 pub struct NamedVariable {
     pub name: String,
     pub file: String,
-    /// The value from another platform's file, if it is a boolean. Empty for any other value, which may be
-    /// secret. `None` if only the source code mentions the variable.
+    /// The value to show in `temps.toml`. Booleans from another platform's file are copied. Other example
+    /// values may be secret, so they become `""`. `None` if only the source code mentions the variable.
     pub stated_value: Option<String>,
 }
 
@@ -122,7 +122,7 @@ pub struct Report {
     /// Hints for the initial setup that do not justify a warning at each deployment.
     pub notes: Vec<String>,
     pub variables: Vec<NamedVariable>,
-    /// Whether the rules exceeded their search budget. If so, the report is empty.
+    /// Whether the start command runs migrations or a build before the server starts to listen.
     pub is_abandoned: bool,
     /// Whether the start command migrates or builds before the server listens.
     pub starts_slowly: bool,
@@ -160,7 +160,7 @@ fn find_within_budget(tree: &Tree, input: NeedsInput<'_>, bytes: u64) -> Report 
 impl Need {
     /// Reported for problems that only a different image can fix.
     pub(crate) const IMAGE: &str = "image";
-    /// Reported when `temps.toml` lacks a start command that a package script or another platform's file has.
+    /// Reported when `temps.toml` lacks a start command, but a package script or another platform has one.
     pub(crate) const COMMAND: &str = "command";
     /// Reported when commented-out lines in `temps.toml` wait for a variable that is now set.
     pub const PROVISION: &str = "provision";
@@ -178,7 +178,7 @@ impl Need {
         self.with([Remedy::Advice(advice.into())])
     }
 
-    /// Returns whether this need is about data on one machine's disk, even if it proposes no volume.
+    /// Returns whether this need concerns data on a local disk. Such a need does not always propose a volume.
     pub(crate) fn is_for_local_data(&self) -> bool {
         ["volumes", "data", "sqlite", "uploads"].contains(&&*self.name)
     }
@@ -210,7 +210,7 @@ impl Remedy {
         }
     }
 
-    /// Returns whether the step creates a database or a key.
+    /// Returns whether this remedy creates a database or a random key.
     #[must_use]
     pub fn creates_value(&self) -> bool {
         matches!(self, Remedy::Database { .. } | Remedy::RandomKey { .. })

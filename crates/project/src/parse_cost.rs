@@ -1,11 +1,11 @@
-//! Estimates the memory that a manifest takes once it is parsed.
+//! Estimates the memory that a package manifest, such as `pyproject.toml`, takes once it is parsed.
 //!
-//! A limit on the file's size is not enough. In TOML, the two bytes `a.` create a table of about a kilobyte.
+//! Limiting the file size does not bound memory: in TOML, the two bytes `a.` create a table of about 1 KB.
 
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind::{Dot, LeftCurlyBracket, LeftSquareBracket};
 
-/// Maximum memory for all parsed manifests of a project. A workspace's manifests are all loaded at once.
+/// Maximum total memory for a project's parsed manifests, since a workspace loads all of them at once.
 pub(crate) const MAX_PARSED_BYTES: usize = 192 << 20;
 const BYTES_PER_TABLE: usize = 1 << 10;
 const BYTES_PER_CHARACTER: usize = 32;

@@ -1,4 +1,4 @@
-//! Regular expressions for tables of rules. Each is compiled when it is first used.
+//! Regular expressions for the detection rules. Each pattern is compiled on first use.
 //!
 //! Matching takes linear time. Classes such as `\w` cover only ASCII, which makes them quick to compile.
 
@@ -11,7 +11,7 @@ use regex::bytes::{Captures, Regex, RegexBuilder};
 
 /// Maximum number of matches to return for one text.
 const MAX_MATCHES: usize = 1_000;
-/// The fixed cost that each search counts against the budget, in addition to the length of its text.
+/// The fixed number of bytes that each search deducts from the search budget, on top of its text's length.
 const BYTES_PER_SEARCH: u64 = 256;
 
 thread_local! {
@@ -27,8 +27,8 @@ pub(crate) struct Match<'a> {
     pub(crate) groups: [&'a str; 3],
 }
 
-/// Runs `work`, whose searches may scan `bytes` of text in total. Returns `None` if they exceed that budget.
-/// Once the budget is used up, every search returns at once without a match.
+/// Runs `work` with a search budget: its pattern searches may scan `bytes` of text in total. Once the budget
+/// is used up, every search fails immediately, and this function returns `None`.
 pub(crate) fn within_budget<T>(bytes: u64, work: impl FnOnce() -> T) -> Option<T> {
     REMAINING_BYTES.set(bytes);
     let result = work();

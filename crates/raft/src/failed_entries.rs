@@ -1,8 +1,8 @@
 //! Handles log entries that panic when they are applied, and lets an operator skip them.
 //!
-//! A node that skips an entry diverges from one that applies it. So every Raft message lists the entries that
-//! its sender skips, and a node rejects messages with a different list. At most one group of nodes with the
-//! same list can have a quorum.
+//! The state of a node that skips an entry would diverge from that of a node that applies it. To prevent
+//! this, every Raft message lists the entries that its sender skips, and a node rejects messages whose list
+//! differs from its own. As a result, only nodes that agree on the list can form a quorum.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,8 +27,8 @@ pub struct FailedEntry {
     pub index: Index,
     /// A message for operators: what happened, and what to do.
     pub explanation: String,
-    /// Whether this is the node's first failure to apply this entry. `false` if an earlier run of the server
-    /// stopped at the same entry.
+    /// Callback that runs when applying a log entry panics. It should exit the process. The cluster state
+    /// stays locked during the call, so that nothing else can read a half-applied change.
     pub is_new: bool,
 }
 
@@ -112,9 +112,9 @@ impl FailedEntries {
 
     /// Checks that the sender of a message skips the same log entries as this node.
     ///
-    /// If the sender only skips additional entries that this node has not applied yet, this node adopts the
-    /// sender's list. Rejecting the message could block this node forever, because it may need the sender for
-    /// a quorum.
+    /// One difference is allowed: the sender may skip additional entries that this node has not applied yet.
+    /// This node then adopts the sender's list. Rejecting the message instead could block this node forever,
+    /// because it may need the sender for a quorum.
     ///
     /// The caller must prevent entries from being applied during the call.
     pub(crate) fn agree_with(&self, theirs: &BTreeSet<Index>, applied: Index) -> Result<(), String> {
@@ -140,7 +140,8 @@ impl FailedEntries {
     }
 }
 
-/// Makes the node skip the entry that it has failed to apply, from its next start on.
+/// Records that this node must skip the log entry `index`, which it has failed to apply. This takes effect at
+/// the server's next start.
 ///
 /// # Errors
 /// Fails if `index` is not the entry that failed, or if the decision cannot be stored.
@@ -152,8 +153,8 @@ pub fn skip_entry(data_dir: &Path, index: Index) -> io::Result<()> {
         Some(failed) if failed == index => {
             let owner = std::fs::metadata(&entries.file)?;
             entries.update(|record| _ = record.skipped.insert(index))?;
-            // Restore the file's owner, because the operator may run this as root, while the server is
-            // unprivileged.
+            // Restore the file's owner, so that the unprivileged server can still read the file if the
+            // operator runs this command as root.
             chown(&entries.file, Some(owner.uid()), Some(owner.gid()))
         }
         Some(failed) => {

@@ -10,7 +10,7 @@ use super::files::read_small_file;
 use super::limits::Budget;
 use super::values::has_word;
 
-/// Words of commands that start a development server, a file watcher or a debugger.
+/// Words and phrases that mark a command as a development server, a file watcher or a debugger.
 const COMMANDS: [&str; 29] = [
     "runserver",
     "runserver_plus",
@@ -45,7 +45,7 @@ const COMMANDS: [&str; 29] = [
 /// Programs that start a development server when run without a subcommand, such as Rails's `bin/dev`.
 const PROGRAMS: [&str; 3] = ["dev", "air", "vite"];
 const SCRIPT_RUNNERS: [&str; 6] = ["npm", "yarn", "pnpm", "bun", "turbo", "make"];
-/// Words that mark a script, build stage, Dockerfile or mode as meant for development.
+/// Words that mark a script, build stage, Dockerfile or mode variable's value as meant for development.
 const NAMES: &str = "dev develop development devcontainer local sail watch";
 const MODE_VARIABLES: [&str; 8] = [
     "NODE_ENV",
@@ -107,7 +107,7 @@ fn command_signs(draft: &Draft, root: &Path) -> Vec<String> {
     processes.filter_map(to_sign).collect()
 }
 
-/// Returns the `CMD` of the stage `target`, or of the last one.
+/// Returns the `CMD` of the build stage named `target`, or of the last stage if none has that name.
 fn stage_command<'a>(dockerfile: &'a str, target: Option<&str>) -> &'a str {
     let (mut command, mut is_target) = ("", false);
     for (instruction, rest) in dockerfile.lines().filter_map(|line| line.trim().split_once(' ')) {
@@ -121,8 +121,8 @@ fn stage_command<'a>(dockerfile: &'a str, target: Option<&str>) -> &'a str {
     command
 }
 
-/// Looks for a development command in `line` and in the package scripts that it runs, and describes the
-/// match. The description never quotes the whole command, which may contain secrets.
+/// Searches `line`, and the package scripts that it runs, for a development command. Returns a short
+/// description of the match. It never quotes the whole command, which may contain secrets.
 fn find_sign(line: &str, scripts: &serde_json::Value) -> Option<String> {
     let mut seen_scripts = BTreeSet::new();
     line.split(['&', ';', '|', '\n']).find_map(|command| {

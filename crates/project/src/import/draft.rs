@@ -35,7 +35,7 @@ pub(super) struct Draft {
     pub(super) origins: Vec<String>,
     /// Whether visitors are locked out.
     pub(super) is_closed: bool,
-    /// Whether the file has only backing services for an application in the same directory.
+    /// Whether the imported file omits the application in its directory and defines only backing services.
     pub(super) lacks_application: bool,
     /// Every variable with its value in the imported file.
     variables: BTreeMap<String, Option<String>>,

@@ -128,7 +128,7 @@ pub(super) fn read_small_file(path: &Path, limit: usize, budget: &mut Budget) ->
     text_file::read(path).ok()
 }
 
-/// Returns the first entries of `directory`, without hidden ones such as `.gitkeep`.
+/// Lists up to `MAX_LISTED_ENTRIES` entries of `directory`, omitting hidden files such as `.gitkeep`.
 pub(super) fn list_entries(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().take(MAX_LISTED_ENTRIES);
     entries
@@ -137,7 +137,7 @@ pub(super) fn list_entries(directory: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns a sample of the files in `directory` and its direct subdirectories. A deeper directory counts as a file.
+/// Returns a sample of the entries up to two levels below `directory`, without its direct subdirectories.
 pub(super) fn list_files(directory: &Path) -> Vec<PathBuf> {
     let (directories, files): (Vec<_>, Vec<_>) =
         list_entries(directory).into_iter().partition(|path| path.is_dir());

@@ -14,7 +14,7 @@ const MANIFESTS: [&str; 6] =
     ["package.json", "pyproject.toml", "requirements.txt", "Gemfile", "composer.json", "go.mod"];
 const MAX_FILES: usize = 16;
 
-/// Returns the project's Dockerfiles, with the best first.
+/// Returns the root `Dockerfile` if it exists, followed by the best alternative for production, if any.
 pub(super) fn candidates(tree: &Tree) -> Vec<&str> {
     let named = tree.paths().filter(|path| *path != DOCKERFILE && is_match(NAME, path) && is_safe_path(path));
     let suitable = named.filter(|path| !is_match(OTHER_PURPOSE, path)).take(MAX_FILES);

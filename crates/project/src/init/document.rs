@@ -42,7 +42,7 @@ impl Document {
         self.lines.push((setting, printable(comment)));
     }
 
-    /// Parses the generated text. The error is the message of the first problem.
+    /// Parses the generated text. On failure, returns the message of the first validation error.
     pub(super) fn parse(&self) -> Result<ProjectFile, String> {
         let problem =
             |problems: Vec<file::Problem>| problems.into_iter().next().map(|problem| problem.message);
@@ -56,8 +56,8 @@ impl Document {
         });
         let mut text = HEADER.to_owned();
         for section in lines.chunk_by(|first, second| first.0.section == second.0.section) {
-            // Comment out a header only if its section would be invalid. Keep other headers, so that a line
-            // that the user uncomments later does not end up in the previous section.
+            // Comment out a section header only if the section would be invalid without its commented-out
+            // `command`. Other headers stay, so that a line uncommented later is in the right section.
             let name = &section[0].0.section;
             let is_off = SECTIONS_WITH_COMMAND.iter().any(|start| name.starts_with(start))
                 && !section.iter().any(|(setting, _)| setting.is_certain());

@@ -1,5 +1,5 @@
-//! Extracts the text around a position in source code. Nothing is parsed, so the results are approximate, but
-//! any language works.
+//! Extracts the text around a position in source code. The code is not parsed, so the results are
+//! approximate, but the functions work for any programming language.
 
 use crate::detect::split_path;
 use crate::pattern::{capture, find_all, is_match};
@@ -83,7 +83,7 @@ pub(super) fn literals(text: &str) -> Vec<&str> {
     found.map(|found| found.groups.into_iter().max().unwrap_or_default()).collect()
 }
 
-/// Returns the boolean or number with which an expression starts, or else its first string literal.
+/// Returns the boolean or number at the start of `expression`. Falls back to its first string literal.
 pub(super) fn value(expression: &str) -> Option<&str> {
     capture(r"(?i)^\s*(true|false|\d+)\b", expression).or_else(|| literals(expression).first().copied())
 }

@@ -1,7 +1,6 @@
-//! Collects evidence from the files for other platforms: Heroku, Compose, Fly, Kamal and Render.
+//! Collects evidence from the configuration files of other platforms: Heroku, Compose, Fly, Kamal and Render.
 //!
-//! Unlike an import, this ignores what it does not understand, and continues after a file that it cannot
-//! parse.
+//! Unlike the importer, this module ignores unknown settings and skips files that it cannot parse.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::pattern::{Pattern, capture, capture_all, is_match};
 const COMPOSE_FILE: Pattern =
     r"^((docker|deploy\w*)/)?[\w.-]*compose[\w.-]*\.ya?ml(\.(template|example|sample))?$";
 const MAX_COMPOSE_FILES: usize = 8;
-/// The names and images of services that run beside an application.
+/// Matches the name or image of a supporting service, such as a database or a proxy.
 const OTHER_SERVICE: Pattern = r"(?i)postg|pgvector|pgadmin|pgbouncer|timescale|mysql|maria|mongo|redis|valkey|rabbit|memcache|nginx|caddy|traefik|certbot|proxy|mail|smtp|minio|s3|search|adminer|flower|grafana|prometheus|ollama|backup|\bdocs\b|\btest|playwright|^db$";
 /// The names and commands of Compose services that work in the background.
 const BACKGROUND_WORK: Pattern = r"worker|beat|sidekiq|qcluster|huey|dramatiq|queue:work|horizon";
@@ -36,7 +35,7 @@ pub(super) struct Platforms<'a> {
     pub(super) variables: Vec<(String, Stated<'a>)>,
     /// The files that could not be parsed, with the reasons.
     pub(super) unread_files: BTreeMap<String, String>,
-    /// The images and add-ons that run beside the application.
+    /// The images and add-ons of the application's supporting services, such as its database.
     services: Vec<Stated<'a>>,
 }
 
@@ -87,7 +86,7 @@ impl<'a> Platforms<'a> {
         platforms
     }
 
-    /// Returns the path of the first file that defines a service of this kind.
+    /// Returns the path of the first file that defines a supporting service that matches `kind`.
     pub(super) fn service(&self, kind: Pattern) -> Option<&'a str> {
         self.services.iter().find(|service| is_match(kind, &service.value)).map(|service| service.path)
     }

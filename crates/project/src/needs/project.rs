@@ -15,7 +15,7 @@ use crate::dockerfile::{Dockerfile, resolve};
 use crate::pattern::{self, Match, Pattern, capture_all, is_match};
 
 const SOURCE_FILE: Pattern = r"\.(py|[cm]?[jt]sx?|svelte|vue|astro|rb|php|go|rs|exs?|java|kt|cs|prisma)$|docker[^/]*\.py\.template$|(^|/)config/\w+\.yml$|/application[\w-]*\.(properties|ya?ml)$";
-/// Files that do not run in production.
+/// Matches files that do not run on the production server, such as tests, docs and browser assets.
 const UNRELATED_FILE: Pattern = r"(^|/)(\w*tests?|__\w+__[^/]*|spec|e2e|cypress|playwright|docs?|examples?|fixtures|mocks|vendor|bench\w*)/|(^|/)(test_\w*|\w*_test|tests?|testing|conftest|(playwright|cypress|jest|vitest)[\w.]*)\.\w+$|\.(test|spec|min|d|stories)\.\w+$|(^|/)(static|public|assets)/.*\.js$|environments/development\.rb$|config/env/development/";
 const MANIFEST: Pattern = r"^([^/]+/){0,2}(package\.json|pyproject\.toml|requirements\.txt|Pipfile|Gemfile|composer\.json|go\.mod|Cargo\.toml)$";
 pub(super) const CONFIGURATION_FILE: Pattern =
@@ -27,8 +27,8 @@ const MAX_MANIFESTS: usize = 32;
 /// Maximum number of bytes that are examined in each source file.
 const MAX_SOURCE_BYTES: usize = 400 << 10;
 const MAX_TOTAL_SOURCE_BYTES: usize = 6 << 20;
-/// Maximum length of a source file's path. It bounds memory, because the path is stored for each variable
-/// use.
+/// Maximum length of a source file's path. The limit bounds memory use, because a copy of the path is stored
+/// for every place that reads an environment variable.
 const MAX_SOURCE_PATH_BYTES: usize = 256;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Project<'a> {
     pub(super) tree: &'a Tree,
     pub(super) input: NeedsInput<'a>,
     pub(super) spec: &'a Spec,
-    /// The files that can matter in production. Configuration files come first, then the rest by depth.
+    /// The paths of the files relevant to production: configuration files first, then shallowest first.
     pub(super) paths: Vec<&'a str>,
     pub(super) sources: Vec<Source<'a>>,
     packages: BTreeSet<String>,
@@ -48,7 +48,7 @@ pub(super) struct Project<'a> {
     pub(super) dockerfile: Dockerfile,
     pub(super) platforms: Platforms<'a>,
     pub(super) scripts: Scripts<'a>,
-    /// The commands of all processes, with the scripts that they run.
+    /// The start commands of all processes, followed by the text of the scripts that they run.
     pub(super) startup: String,
     pub(super) variables: BTreeMap<String, Variable<'a>>,
     /// The files that could not be read completely or parsed, with the reasons.
@@ -123,7 +123,7 @@ impl<'a> Project<'a> {
         project
     }
 
-    /// Lists the packages and files that match `clues`, for display. Returns `None` unless all clues hold.
+    /// Returns the packages and files that match `clues`, as text for display. `None` if any clue fails.
     pub(super) fn evidence(&self, clues: &[Clue]) -> Option<String> {
         let mut parts = Vec::new();
         for clue in clues {
@@ -139,7 +139,7 @@ impl<'a> Project<'a> {
         Some(parts.join(", "))
     }
 
-    /// Returns evidence such as `package pg`.
+    /// Finds a declared package that matches `name`, and returns it as evidence text such as `package pg`.
     pub(super) fn package(&self, name: Pattern) -> Option<String> {
         self.packages
             .iter()
@@ -180,7 +180,7 @@ impl<'a> Project<'a> {
             || self.variables.get(name).is_some_and(|variable| variable.is_in_production_file)
     }
 
-    /// Returns the path of the project's own Dockerfile, if that is built.
+    /// Returns the path of the project's own Dockerfile. `None` for a generated Dockerfile or a bundle.
     pub(super) fn own_dockerfile(&self) -> Option<&'a str> {
         match self.input.plan {
             BuildPlan::Image { dockerfile, generated: None, .. } => Some(dockerfile),
@@ -212,8 +212,8 @@ impl<'a> Project<'a> {
         }
     }
 
-    /// Prefixes `command` with a dummy `PORT` if the application requires it even in processes that do not
-    /// listen.
+    /// Prefixes `command` with a dummy `PORT` if the application fails to start without that variable. This
+    /// is for commands that do not listen, such as workers and migrations.
     pub(super) fn with_port(&self, command: &str) -> String {
         let is_missing = !self.dockerfile.image.variables.contains_key("PORT")
             && self.has_code(r#"(?m)^\s*PORT: [\w.]+\(\)(\.required\(\))?,|environ\[["']PORT["']\]"#);
@@ -290,7 +290,7 @@ fn read_packages(tree: &Tree, paths: &[&str], dockerfile: &Dockerfile) -> BTreeS
     for arguments in capture_all(r"pip3? install([^&;\n]*)", &dockerfile.steps) {
         other_names.extend(capture_all(r#" ["']?(\w[\w-]*)"#, arguments));
     }
-    // Also read the requirements files and groups that the Dockerfile installs, which may not be the usual ones.
+    // Also read any extra requirements files and dependency groups that the Dockerfile installs.
     let named_files = capture_all(r"([\w/-]*requirements[\w/.-]*\.txt)", &dockerfile.steps);
     for path in named_files.into_iter().take(MAX_MANIFESTS) {
         other_names.extend(capture_all(r"(?m)^(\w[\w-]*)", tree.text(path.trim_start_matches('/'))));

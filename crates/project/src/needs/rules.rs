@@ -24,7 +24,7 @@ use super::variables::{Read, Variable};
 use super::{NamedVariable, Need, Remedy, Report};
 use crate::pattern::{capture, is_match};
 
-/// The order matters, because later rules skip the variables that an earlier rule has handled.
+/// The rules, in running order. Order matters: a rule skips variables that an earlier rule has handled.
 const RULES: [fn(&Project<'_>, &mut Findings); 12] = [
     server::check,
     image::check,
@@ -164,7 +164,7 @@ impl Variable<'_> {
     }
 
     fn switch_off(&self) -> Remedy {
-        // Use an empty value if the application does not parse the flag, because even "false" is truthy.
+        // Use an empty value if the application does not parse the flag, since the string "false" is truthy.
         let is_unconverted = self
             .is_read_like(r"= (bool\()?((os\.)?(getenv|environ\.get)|config)\([^()]*\)\)?$")
             && !self.is_read_like(r"cast");

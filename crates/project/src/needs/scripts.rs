@@ -1,4 +1,4 @@
-//! Follows a command into the shell scripts, package scripts and Make targets that it runs.
+//! Expands a command into the text of the shell scripts, package scripts and Make targets that it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,10 +18,10 @@ const MAX_COPIES: usize = 4;
 pub(super) struct Scripts<'a> {
     tree: &'a Tree,
     working_dir: String,
-    /// Maps the image path of each possible script to its path in the project.
+    /// Maps the path in the image of each file that may be a script to its path in the project.
     files: BTreeMap<String, &'a str>,
     make_targets: BTreeMap<&'a str, &'a str>,
-    /// The text of the scripts that the Dockerfile writes, by their path in the image.
+    /// The text of the scripts that the Dockerfile creates with `echo` or `printf`, by path in the image.
     written: BTreeMap<String, String>,
     /// The scripts of `package.json`.
     pub(super) package: BTreeMap<String, String>,
@@ -38,7 +38,7 @@ impl<'a> Scripts<'a> {
             let copies = dockerfile.image.copies.iter().filter(|copy| !copy.is_from_stage);
             for copy in copies.filter(|copy| is_within(&source, &copy.source)).take(MAX_COPIES) {
                 files.insert(format!("{}{}", copy.target, &source[copy.source.len()..]), path);
-                // When a single file is copied, the target may be a directory, so record that path too.
+                // When a single file is copied, the target may be a directory, so also record `target/name`.
                 if copy.source == source {
                     files.insert(format!("{}/{}", copy.target, code::file_name(path)), path);
                 }

@@ -10,8 +10,8 @@ use super::project::Clue::{self, Code, Package};
 use super::project::Project;
 use crate::pattern::{Pattern, capture, capture_all, find, find_all, is_match};
 
-/// Matches env files. Their values may serve as evidence, but must never be written or shown: the file may be a
-/// developer's own, with secrets and settings that are wrong in production.
+/// Matches env files such as `.env.example`. Never write or show their values; use them only as evidence. The
+/// file may be a developer's own, with secrets and with settings that are wrong in production.
 const ENV_FILE: Pattern = r"(?i)^\.env$|^([^/]+/){0,2}((\.|dot)?env[\w.-]*[._-](example|sample|template|dist|defaults?|tpl)|\.?(example|sample|template|default|dev\w*)[._-]env|\.env[.-](example|sample|docker|dev)[\w.-]*)$";
 /// Matches variables that are set by Temps, another platform, the operating system or a test run.
 const FOREIGN_NAME: Pattern = r"^(PORT|PATH|HOME|PWD|CI|DEV|PROD|SSR|MODE|NEXT_RUNTIME)$|^(TEMPS|VERCEL|RAILWAY|FLY|HEROKU|NETLIFY|COMPOSE|XDG)_|(^|_)(TEST|TESTING|E2E|STAGING)(_|$)";
@@ -25,7 +25,7 @@ const THIRD_PARTY_NAME: Pattern = r"(?x)(^|_)(
     |OPENAI|ANTHROPIC|GEMINI|OLLAMA|OPENROUTER|LLM|AI|SENTRY|ROLLBAR|POSTHOG|PLAUSIBLE|UMAMI|MATOMO|ANALYTICS|OTEL
     |\w*CAPTCHA|TURNSTILE|ALGOLIA|MEILI\w*|ELASTIC\w*|WEBHOOK|API_(KEY|TOKEN|SECRET)$|ACCESS_KEY|LICENSE
     )(_|$)";
-/// Variables that libraries read, and whether each library fails without them.
+/// For each library: the clues that identify it, the variables it reads, and whether they are required.
 const LIBRARY_VARIABLES: [(&[Clue], &[&str], bool); 12] = [
     (&[Package(r"^better-auth$")], &["BETTER_AUTH_SECRET", "BETTER_AUTH_URL"], true),
     (&[Package(r"^next-auth$")], &["NEXTAUTH_SECRET", "NEXTAUTH_URL"], false),
@@ -59,7 +59,7 @@ const LIBRARY_VARIABLES: [(&[Clue], &[&str], bool); 12] = [
 ];
 const MAX_EXAMPLE_FILES: usize = 8;
 const MAX_VARIABLES: usize = 1_000;
-/// Maximum number of reads, and of examples, that are kept for one variable.
+/// Maximum length of each of a variable's two lists, `reads` and `examples`.
 const MAX_MENTIONS: usize = 12;
 const MAX_VALUE_BYTES: usize = 300;
 
@@ -112,13 +112,13 @@ impl Variable<'_> {
         self.reads.iter().any(|read| is_match(statement, &read.statement))
     }
 
-    /// Returns the value that the application has if nobody sets one.
+    /// Returns the value used if the user sets none: the image's value, or else the fallback in the code.
     pub(super) fn default_value(&self) -> Option<&str> {
         let mut fallbacks = self.reads.iter().filter_map(|read| code::value(read.fallback.as_ref()?));
         self.image_value.as_deref().or_else(|| fallbacks.find(|value| !value.is_empty()))
     }
 
-    /// Returns the default and the examples that are not empty.
+    /// Returns the variable's default and example values, skipping empty ones.
     pub(super) fn samples(&self) -> impl Iterator<Item = &str> {
         let examples = self.examples.iter().map(|example| example.value.as_str());
         self.default_value().into_iter().chain(examples).filter(|value| !value.is_empty())
@@ -151,7 +151,7 @@ struct Variables<'a>(BTreeMap<String, Variable<'a>>);
 
 pub(super) fn collect<'a>(project: &Project<'a>) -> BTreeMap<String, Variable<'a>> {
     let (tree, mut variables) = (project.tree, Variables::default());
-    // Skip development tools, whose variables the application does not need.
+    // Skip the source files of development tools, because the application does not need their variables.
     let is_tool = |path: &str| {
         is_match(
             r"^(tools|extra|deploy\w*|infra\w*|contrib)/|(^|/)(scripts|\w+\.init)/|(vite|webpack)\.config\.|seed|fabfile|^(tasks|setup)\.py",
@@ -169,14 +169,14 @@ pub(super) fn collect<'a>(project: &Project<'a>) -> BTreeMap<String, Variable<'a
             names.iter().for_each(|name| variables.add_read(name, read.clone()));
         }
     }
-    // Count the database variables in start scripts too, which often wait for the database.
+    // Count database variables in start scripts as reads too, since the scripts often wait for the database.
     for name in capture_all(
         r"\$\{?((?:DB|DATABASE|POSTGRES|SQL)_(?:HOST|PORT|USER|PASSWORD|NAME|DB))\b",
         &project.startup,
     ) {
         variables.add_read(name, Read { place: "the start script".to_owned(), ..Read::default() });
     }
-    // Variables in Supervisor's configuration are required, because it does not start without them.
+    // Treat variables in Supervisor's configuration as required, because Supervisor fails without them.
     for name in capture_all(r"%\(ENV_(\w+)\)s", &project.startup) {
         let is_required = !project.startup.contains(&format!("export {name}"));
         variables
@@ -232,7 +232,7 @@ impl<'a> Variables<'a> {
         }
     }
 
-    /// Reads an example file line by line. Such files have placeholders that a strict parser would refuse.
+    /// Reads an example env file line by line, because a strict parser would reject its placeholders.
     fn add_examples(&mut self, path: &'a str, text: &str) {
         let mut comments = String::new();
         let mut lines = text.lines().map(str::trim);

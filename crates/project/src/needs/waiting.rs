@@ -18,10 +18,10 @@ pub(super) fn awaited_variables(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| Some(find(LINE, line)?.groups[1]))
 }
 
-/// Uncomments the waiting lines whose variable is among `variables`. Returns the new text, and those lines.
+/// Uncomments each line marked "waits for --provision" that names no variable or one in `variables`. Returns
+/// the new text and the uncommented lines.
 ///
-/// A line stays a comment if it would make the file invalid, for example because the user has already set its
-/// key.
+/// A line stays commented out if it would make the file invalid, for example by repeating a key.
 #[must_use]
 pub fn turn_on(text: &str, variables: &BTreeSet<String>) -> (String, Vec<String>) {
     let mut lines = Vec::from_iter(text.split('\n'));

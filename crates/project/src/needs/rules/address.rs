@@ -13,7 +13,7 @@ const ORIGINS_NAME: Pattern = r"(TRUSTED|ALLOWED|CORS|CSRF)_ORIGINS?$";
 /// Matches names such as `SHOP_PUBLIC_URL`. Captures the prefix (`SHOP`), the words that refer to the
 /// application itself (`PUBLIC_`), and the kind of address (`URL`).
 const ADDRESS_NAME: Pattern = r"^(?:(\w+?)_)??((?:(?:NEXT|NUXT|VITE|REACT|DJANGO|PAYLOAD|PHX|WAGTAILADMIN|BETTER|AUTH|NEXTAUTH|PUBLIC|APP|APPLICATION|BASE|SITE|WEB|WEBSITE|WEBAPP|SERVER|FRONTEND|CLIENT|BACKEND|API|ROOT|HOST|EXTERNAL|CANONICAL|MAIN|DEFAULT|PRIMARY|INSTANCE|DOMAIN|PROD|PRODUCTION|WEBAUTHN|RP)_)*)(URL|ORIGIN|DOMAIN|DOMAIN_NAME|HOST|HOSTNAME|SERVER_NAME|SITE_ROOT|RP_ID)$";
-/// An address that cannot be meant for production.
+/// Matches placeholder addresses that cannot be meant for production, such as `localhost` or `example.com`.
 pub(super) const PLACEHOLDER_ADDRESS: Pattern = r"(?i)localhost|127\.0\.0\.1|0\.0\.0\.0|example\.|your|my-?(app|domain|site)|domain\.|\.(local|test)\b|[<$]";
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
@@ -31,7 +31,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
             || named_hosts.contains(&*variable.name)
             || variable.is_read_like(r"^\s*ALLOWED_HOSTS\b")
         {
-            // Skip a list of trusted hosts that is empty by default, because it may be for outgoing requests.
+            // Skip an optional `TRUSTED` list with no default or example: it may be for outgoing requests.
             let is_optional = variable.is_named(r"TRUSTED")
                 && variable.samples().next().is_none()
                 && !variable.is_required();
@@ -58,7 +58,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Returns the template for a list variable: `all` if the value is comma-separated, or else only `main`.
+/// Returns the template for a variable that lists hosts or origins: `all` if the application expects a
+/// comma-separated list, and otherwise just `main`, in a JSON array if needed.
 fn list(variable: &Variable<'_>, main: &str, all: &str) -> String {
     let is_json = variable.examples.iter().any(|example| example.value.starts_with('['))
         || variable.is_read_like(
@@ -81,7 +82,8 @@ fn own_address(project: &Project<'_>, findings: &Findings, variable: &Variable<'
     let is_url = variable.sample_like(r"^https?://").is_some()
         || (is_match(r"URL|ORIGIN", kind) && !variable.is_read_like(r"^\s*SERVER_NAME ="));
     let is_foreign = !prefix.is_empty() && !is_project_prefix(project, prefix);
-    // An application without a database is probably a frontend, so assume that its API URL points elsewhere.
+    // Assume that an API URL belongs to another service if it has no placeholder value, or if this
+    // application has no database and so is probably just a frontend.
     let is_other_api =
         is_match(r"API|BACKEND", words) && (findings.store.is_none() || has_placeholder.is_none());
     let is_path = variable.default_value().is_some_and(|value| value.starts_with('/'))
@@ -100,7 +102,7 @@ fn own_address(project: &Project<'_>, findings: &Findings, variable: &Variable<'
     }
     let url_with_path = r"^https?://[^/]+(/[\w/-]*\w/?)$";
     let path = match has_placeholder.and_then(|url| capture(url_with_path, url)) {
-        // Propose nothing if the path comes only from an env file, whose values must never be copied.
+        // Propose nothing if the URL's path is known only from an env file, whose values may be secret.
         Some(path) => {
             variable.public_sample_like(url_with_path).filter(|url| url.ends_with(path)).and(Some(path))?
         }

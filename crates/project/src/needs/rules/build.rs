@@ -1,4 +1,4 @@
-//! Checks for build problems. A build gets only the variables that it declares, and no managed database.
+//! Checks for build problems: a build gets only the variables listed for it, and has no managed database.
 
 use super::address::PLACEHOLDER_ADDRESS;
 use super::migrations::MIGRATES;
@@ -190,7 +190,8 @@ fn check_variables(project: &Project<'_>, findings: &mut Findings) {
         let remedy = findings.remedies().find(|remedy| remedy.variable() == Some(&variable.name));
         let is_compiled_in = variable.is_read_like(r"\$env/static|import\.meta\.env")
             || variable.reads.iter().any(|read| is_match(r"(next|nuxt|astro|svelte)\.config\.", &read.place));
-        // Skip inlined variables that are already set, because `temps deploy` has its own warning for them.
+        // Decide whether the build needs this variable. Skip one that is already set and gets inlined into
+        // browser code, because `temps deploy` has its own warning for that case.
         let is_needed = match remedy {
             // Pass this variable to the build only if the application requires it. The user may leave an
             // optional variable unset, and the build must still work.

@@ -21,9 +21,9 @@ pub(super) const SECONDARY_NAME: Pattern = r"(^|_)(DEV|LOCAL|SHADOW|REPLICAS?|RE
 pub(super) struct Naming {
     pub(super) url_name: Pattern,
     pub(super) url_value: Pattern,
-    /// Matches the name of a variable that holds one part of the address, and captures one of [`PARTS`].
+    /// Matches the name of a variable for one URL component. Captures the suffix to look up in [`PARTS`].
     pub(super) part_name: Pattern,
-    /// Matches code that uses a variable of any name as one part of the address, and captures one of [`PARTS`].
+    /// Matches code that uses any variable as a URL component. Captures the word to look up in [`PARTS`].
     pub(super) part_statement: Option<Pattern>,
     pub(super) excluded_name: Pattern,
 }
@@ -53,8 +53,8 @@ impl<'a> Connection<'a> {
                 connection.parts.push((variable, part));
             }
         }
-        // If the code reads the server's address, drop the variables that it never reads. Example files also
-        // list variables that only configure the database container.
+        // If the code reads the server's URL or host, drop the component variables that it never reads. They
+        // come from example files, and may only configure the database's container.
         if connection.addresses().any(|variable| !variable.reads.is_empty()) {
             connection.parts.retain(|(variable, _)| !variable.reads.is_empty());
         }
@@ -77,7 +77,7 @@ impl<'a> Connection<'a> {
             && self.missing_source(project).is_none()
     }
 
-    /// If `temps.toml` derives the address from a variable that is not set, returns that variable's name.
+    /// Returns the name of an unset variable from which `temps.toml` derives the server's address, if any.
     pub(super) fn missing_source<'p>(&self, project: &Project<'p>) -> Option<&'p str> {
         let derived =
             self.addresses().filter(|variable| !project.input.cluster_variables.contains(&variable.name));
@@ -94,7 +94,7 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// Leaves out the remedies for variables that the user has set.
+/// Filters out the remedies for variables that the user has already set.
 pub(super) fn still_needed(project: &Project<'_>, remedies: Vec<Remedy>) -> impl Iterator<Item = Remedy> {
     remedies.into_iter().filter(|remedy| !remedy.variable().is_some_and(|name| project.is_set(name)))
 }

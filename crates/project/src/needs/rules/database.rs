@@ -42,7 +42,7 @@ pub(super) const NAMING: Naming = Naming {
     part_statement: Some(r#"^\s*(?:["'](HOST|PORT|USER|PASSWORD|NAME)["']|(dbName|database)):"#),
     excluded_name: r"REDIS|CELERY|CLICKHOUSE|INFLUX|GEO|MAIL|MYSQL_DATABASE$",
 };
-/// A variable that chooses among several kinds of database.
+/// Matches the name of a variable that selects the database engine, such as `DB_ENGINE`.
 const SELECTOR: Pattern = r"(^|_)(DB|DATABASE|SQL|POSTGRES)_?(ENGINE|CLIENT|TYPE|DIALECT|DRIVER|CONNECTION|BACKEND|PROVIDER|ADAPTER|VENDOR)$";
 const POSTGRES_NAME: Pattern = r"(?i)^([\w.]*postgres[\w+]*|pg|pgsql)$";
 const POSTGRES_SPELLINGS: [&str; 4] = ["postgres", "postgresql", "pg", "pgsql"];
@@ -51,7 +51,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let connection = Connection::find(project, &NAMING);
     let evidence_of = |table: &[&[Clue]]| table.iter().find_map(|clues| project.evidence(clues));
     let has_sqlite = evidence_of(&SQLITE).is_some();
-    // For Laravel, go by `DB_CONNECTION`, because Laravel includes the drivers for all databases.
+    // For Laravel, use `DB_CONNECTION` to identify the database, because Laravel includes all drivers.
     let chosen = project.variables.get("DB_CONNECTION").and_then(|variable| {
         variable.examples.first().map(|example| example.value.as_str()).or(variable.default_value())
     });
@@ -61,7 +61,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
         .iter()
         .find_map(|(name, drivers)| Some((Store::Other, *name, project.package(drivers)?)))
         .or(laravel.clone().map(|package| (Store::Other, "MySQL", package)));
-    // Accept an example URL as evidence, because the driver may be an indirect dependency.
+    // Accept a PostgreSQL URL in an example as evidence, because the driver may be an indirect dependency.
     let is_only_example = |url: &&&Variable<'_>| url.sample_like(r"^postgres").is_some() && !has_sqlite;
     let postgres = evidence_of(&POSTGRES)
         .or(laravel.filter(|_| !is_for_mysql))
@@ -105,8 +105,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     });
 }
 
-/// Returns whether to use SQLite for an application that also supports PostgreSQL. True only if the project
-/// is clearly deployed with SQLite, because PostgreSQL lets the application run on several machines.
+/// Returns whether to use SQLite for an application that also supports PostgreSQL. PostgreSQL is preferred,
+/// because it allows several machines. SQLite is chosen only if the project is clearly deployed with it.
 fn prefers_sqlite(project: &Project<'_>, connection: &Connection<'_>) -> bool {
     let is_sqlite = |value: &String| is_match(r"sqlite|\.db$", value);
     if project.spec.variables.values().any(|value| is_sqlite(&value.0)) {
@@ -145,7 +145,7 @@ fn postgres_remedies(project: &Project<'_>, connection: &Connection<'_>) -> Vec<
     for (variable, url) in urls.into_iter().filter(|(variable, _)| variable.name != source) {
         let template = url.as_deref().unwrap_or("${SOURCE}").replace("SOURCE", source);
         let remedy = variable.derive_from(&template);
-        // Only suggest this line, because turning off certificate verification is the user's decision.
+        // Leave a `no-verify` URL commented out: only the user may decide to skip certificate verification.
         remedies.push(if template.contains("no-verify") { remedy.guessed() } else { remedy });
     }
     remedies.extend(connection.derive_parts(source));
@@ -167,7 +167,7 @@ fn adapted_url(project: &Project<'_>, variable: &Variable<'_>) -> Option<String>
 
 /// Returns a URL scheme that names SQLAlchemy's driver, or `None` if plain `postgresql` works.
 fn driver_scheme<'a>(project: &Project<'_>, variable: &'a Variable<'_>) -> Option<&'a str> {
-    // Name psycopg2 explicitly unless SQLAlchemy is pinned, because version 2.1 changed the default driver.
+    // Name psycopg2 in the URL if SQLAlchemy is not pinned, because version 2.1 changed the default driver.
     let is_pinned = project.file(r"(uv|poetry|Pipfile|pdm)\.lock$").is_some()
         || project
             .paths

@@ -26,7 +26,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
 fn missing_inputs<'a>(project: &'a Project<'_>) -> impl Iterator<Item = &'a str> {
     let dockerfile = &project.dockerfile;
     // Check only the files that the final stage copies, because the build may skip other stages. The
-    // exception is `.env`, which is checked whichever stage copies it.
+    // exception is `.env`, which is checked no matter which stage copies it.
     let copied = dockerfile.image.copies.iter().filter(|copy| !copy.is_from_stage).map(|copy| &copy.source);
     let paths =
         copied.chain(dockerfile.inputs.get("/.env")).filter_map(|path| capture(r"^/([\w./-]+)$", path));

@@ -8,8 +8,8 @@ use crate::pattern::{Pattern, capture, is_match, look_up};
 
 /// Matches names that state the key's purpose, such as `JWT_SECRET`.
 const PURPOSE_NAME: Pattern = r"(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|ENCRYPT|CRYPTO|SIGNING|FERNET|HMAC|HASH|(NEXT)?AUTH|TOKEN|REFRESH|ACCESS|HONEYPOT|CRON)_(\w+_)?SECRETS?(_KEY)?$|(^|_)(JWT|SESSION|COOKIE|CSRF|ENCRYPTION|ENCRYPT|SIGNING|FERNET|HMAC)_((PRIMARY|DETERMINISTIC|MASTER)_)?(KEY|PASSWORD)$|(^|_)(SALT|PEPPER)$|^APP_KEYS?$|^SECRET_(JWT|SESSION|TOKEN|COOKIE)|(^|_)(PASETO|AUTH)_SECRET_?KEY$|^(JWT|SESSION|COOKIE)SECRET$";
-/// A name such as `SHOP_SECRET`. It counts as the application's key only if the captured prefix is the
-/// application's name.
+/// Matches generic key names such as `SHOP_SECRET`. The variable is the application's own key only if the
+/// captured prefix is the application's name or matches [`OWN_PREFIX`].
 const GENERAL_NAME: Pattern = r"^(?:(\w+?)_)?SECRET(?:_?KEY)?(?:_BASE)?$";
 const OWN_PREFIX: Pattern =
     r"^(|APP|APPLICATION|SERVER|DJANGO|FLASK|FASTAPI|EXPRESS|PAYLOAD|NUXT|RAILS|SECURITY|PROD)$";
@@ -21,7 +21,7 @@ const FORMATS: [(Pattern, KeyFormat); 4] = [
     (r"(?i)hex|\b(64|50)\b", KeyFormat::Hex),
     (r"(?i)base64", KeyFormat::Base64),
 ];
-/// Maps patterns for code that decodes an encryption key to the key format that decodes to 32 bytes.
+/// Maps a pattern for code that decodes an encryption key to the format that gives that code 32 bytes.
 const DECODINGS: [(Pattern, KeyFormat); 3] = [
     (r"(?i)from\([\w.]*(key|raw|secret)\w*!?, .hex|fromhex\(", KeyFormat::Hex),
     (r"(?i)from\([\w.]*(key|raw|secret)\w*!?, .base64", KeyFormat::Base64),

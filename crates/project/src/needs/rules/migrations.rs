@@ -1,7 +1,7 @@
-//! Finds the command that applies the project's migration files, and checks that something runs it.
+//! Finds the command that applies the project's migration files, and checks that the deployment runs it.
 //!
-//! Only a migration tool's own command is known to be safe as a release command, which runs against production at
-//! every deployment. The project's own scripts are at most suggested.
+//! The release command runs against production at every deployment, so only a migration tool's standard
+//! command is enabled automatically. Any other script is at most suggested in a commented-out line.
 
 use super::{Findings, Store};
 use crate::needs::code::{self, parent};
@@ -26,7 +26,7 @@ const GENERATORS: [(Pattern, &str); 2] =
     [(r"^drizzle-kit$", "npx drizzle-kit generate"), (r"^prisma$", "npx prisma migrate dev")];
 const GENERATED_FILE: Pattern = r"meta/_journal\.json$|/migration\.sql$|(^|/)0000_\w+\.sql$";
 const SEED_FILE: Pattern = r"(^|/)seed(s|ers)?[/.]";
-/// The names of package scripts that migrate, with the best first.
+/// Patterns for the names of package scripts that run migrations, in order of preference.
 const SCRIPT_NAMES: [Pattern; 3] = [
     r"^((db|database|drizzle|prisma|knex|typeorm)[:-])?(migrat(e|ions?)[:-](prod|production|deploy))$|^db:deploy$",
     r"^((db|database|drizzle|prisma|knex|typeorm)[:-])?(migrate|migrat(e|ions?)[:-](run|up|latest|apply|db))$",
@@ -129,7 +129,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     findings.add(need.with([Remedy::set("release", "command", project.with_port(&command))]).with(rehearsal));
 }
 
-/// Suggests the project's `own` migration command as a commented-out release command.
+/// Suggests `own`, the project's custom migration command, as a commented-out release command.
 fn suggest(project: &Project<'_>, findings: &mut Findings, own: Option<Migration>) {
     let Some(Migration { command, evidence }) = own else {
         findings.report.migrates_concurrently =
@@ -162,7 +162,7 @@ fn incomplete_record(project: &Project<'_>) -> Option<Need> {
     )))
 }
 
-/// Reports user roles that only the seed data creates, because nobody can sign up until the seeds have run.
+/// Reports user roles that only the seed scripts create. Nobody can sign up until those scripts have run.
 pub(super) fn check_seeds(project: &Project<'_>, findings: &mut Findings) {
     let release = project.spec.release.as_ref().map_or("", |release| &release.command);
     let creators = Vec::from_iter(
@@ -203,7 +203,7 @@ fn migrates_at_startup(project: &Project<'_>, findings: &mut Findings) -> bool {
     };
     let migrates = in_command || in_code();
     if migrates && findings.store == Some(Store::Postgres) {
-        // Concurrent starts are safe with these tools, because they take a lock.
+        // Instances can safely migrate concurrently only with these tools, which take a database lock.
         findings.report.migrates_concurrently =
             !project.has_package(r"^(prisma|rails|ecto_sql|sqlx|kysely)$");
         findings.note("the application migrates when it starts; as the [release] command, migrations would be guarded and rehearsed");
@@ -217,7 +217,7 @@ fn django(project: &Project<'_>) -> Option<Migration> {
     Some(Migration { command, evidence: manage.to_owned() })
 }
 
-/// Returns the package scripts with migration-like names, each with whether it only applies migration files.
+/// Returns the package scripts named like migrations. The flag is true if a script does nothing but migrate.
 fn package_scripts(project: &Project<'_>) -> Vec<(Migration, bool)> {
     let all = &project.scripts.package;
     let scripts = SCRIPT_NAMES.iter().flat_map(|names| all.iter().filter(|(name, _)| is_match(names, name)));
@@ -241,7 +241,7 @@ fn revision_without_tables<'a>(project: &Project<'a>) -> Option<&'a str> {
 }
 
 fn known_tool(project: &Project<'_>) -> Option<Migration> {
-    // Before 0.21, Drizzle Kit cannot apply migrations.
+    // Propose no command for Drizzle Kit before 0.21, because those versions cannot apply migrations.
     if is_match(r#""drizzle-kit": *"[\^~]?0\.(1?\d|20)\."#, project.tree.text("package.json")) {
         return None;
     }
@@ -266,7 +266,7 @@ fn known_tool(project: &Project<'_>) -> Option<Migration> {
     })
 }
 
-/// Returns whether a JavaScript command needs development packages or sources that the image evidently lacks.
+/// Returns whether a JavaScript command needs dev dependencies or source files that the image omits.
 fn is_left_out_of_image(project: &Project<'_>, command: &str) -> bool {
     let text = project.scripts.expand(command);
     let Some(tool) = capture(r"\b(drizzle-kit|prisma|tsx|ts-node|vite-node|knex|sequelize-cli)\b", &text)

@@ -1,4 +1,4 @@
-//! Finds names in `temps.toml` that refer to nothing, and commented lines that `--provision` can now enable.
+//! Finds unknown names in `temps.toml`, and commented-out settings that `--provision` can now enable.
 
 use temps_core::derived::{advice_for_unavailable, referenced_names};
 

@@ -73,7 +73,7 @@ fn is_in_flask_instance(project: &Project<'_>, path: &str, expression: &str) -> 
         && !is_match(r"(?i)flask.sqlalchemy==2", project.tree.text("requirements.txt"))
 }
 
-/// Finds the expression that is assigned to a constant, in the file `path` or one beside it.
+/// Finds the expression assigned to the constant `name`, in the file `path` or another in its directory.
 fn definition<'a>(project: &'a Project<'a>, path: &str, name: &str) -> Option<(&'a str, &'a str)> {
     let mut sources: Vec<_> =
         project.sources.iter().filter(|source| parent(source.path) == parent(path)).collect();
@@ -86,7 +86,7 @@ fn definition<'a>(project: &'a Project<'a>, path: &str, name: &str) -> Option<(&
     })
 }
 
-/// Returns whether a volume at `path` would hide the program files of later releases.
+/// Returns whether a volume mounted at `path` would cover program files, and so hide later releases' code.
 pub(super) fn hides_code(project: &Project<'_>, path: &str) -> bool {
     let image = &project.dockerfile.image;
     let prefix = format!("{path}/");

@@ -61,8 +61,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
         return findings.add(need.advise("it reads no password; make the application read REDIS_URL"));
     }
     for variable in connection.urls.iter().filter(|variable| variable.name != SOURCE) {
-        // Keep the example's Redis database number, so that a cache and a queue stay in separate databases.
-        // If they shared one, clearing the cache would delete the queue.
+        // Keep the Redis database number from the example URL, so that a cache and a queue stay separate. If
+        // they shared a database, clearing the cache would delete the queue.
         remedies.push(variable.derive_from(
             &match variable.samples().find_map(|url| capture(r"(/[1-9])$", url)) {
                 Some(number) => {

@@ -12,7 +12,7 @@ use crate::pattern::{Pattern, capture, is_match};
 pub(super) const DEVELOPMENT_COMMAND: Pattern = r"runserver|\bdev\.sh|--reload\b|\bnodemon\b|watchfiles|watchmedo|--watch\b|\btsx watch|\b(npm run|pnpm|pnpm run|yarn|bun run|next|nuxt|vite|fastapi) dev\b";
 const PRODUCTION_SERVER: Pattern = r"gunicorn|uwsgi|daphne|granian|hypercorn|waitress|(?i:production)";
 const STATED_PORT: Pattern = r#"(?:0\.0\.0\.0:|\[::\]:|(?:-b|bind|http)[ ='"]+:|(?:corn|flask|fastapi|daphne|serve|start)\b.* '?(?:--port|-p)[ =])(\d{2,5})\b"#;
-/// Signs of state that two instances would not share, or of work that they would duplicate.
+/// Signs that two instances would have separate state or duplicate work, each with a reason to display.
 const LOCAL_STATE: [(&[Clue], &str); 7] = [
     (
         &[
@@ -76,13 +76,13 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     if process.port.is_none() && !matches!(project.input.plan, BuildPlan::Bundle) {
         check_port(project, findings, &section);
     }
-    // Only the project's own Dockerfile needs more checks. A generated one already handles these cases.
+    // Check only a project's own Dockerfile, because a generated one already avoids these problems.
     if let Some(path) = project.own_dockerfile() {
         check_own_image(project, findings, path, &section, &process.command);
     }
 }
 
-/// Checks the start command of the Dockerfile at `path`, or the `configured` one if that is not empty.
+/// Checks the start command: `configured` from `temps.toml`, or if empty, that of the Dockerfile at `path`.
 fn check_own_image(
     project: &Project<'_>,
     findings: &mut Findings,
@@ -143,7 +143,7 @@ fn check_own_image(
     }
 }
 
-/// Checks that Express trusts the proxy. Otherwise it does not know that requests use HTTPS, and sets no secure cookie.
+/// Checks that Express trusts the proxy, which it must do to detect HTTPS and send secure session cookies.
 fn check_cookies(project: &Project<'_>, findings: &mut Findings) {
     let clues = [
         Package(r"^express-session$"),
@@ -202,8 +202,8 @@ fn check_static_files(
     }
 }
 
-/// Checks that django-compressor runs ahead of time. By default it writes its files when a page is rendered, but
-/// WhiteNoise serves only the files that existed at startup.
+/// Checks that django-compressor generates its files ahead of time. By default it does so when a page is
+/// rendered, and WhiteNoise would not serve those files, because it finds files only at startup.
 fn check_compressor(project: &Project<'_>, findings: &mut Findings) {
     let clues = [
         Package(r"^django-compressor$"),

@@ -1,4 +1,4 @@
-//! Checks the remaining variables: production flags, mail settings, and variables without a default.
+//! Checks the variables that no other rule handles: production flags, mail settings, and required values.
 
 use super::Findings;
 use crate::needs::project::{PRODUCTION_SETTINGS, Project};
@@ -51,7 +51,8 @@ fn check_django_module(project: &Project<'_>, findings: &mut Findings) {
     let is_chosen = project.is_set(NAME)
         || project.dockerfile.image.variables.contains_key(NAME)
         || (!defaults.is_empty() && defaults.iter().all(|(_, found)| found.groups[0] == module));
-    // Propose the file only if it imports or defines the base settings. Otherwise Django cannot load it by itself.
+    // Propose the production settings module only if it imports or defines the base settings. Django cannot
+    // load a module that holds only overrides.
     if !is_chosen && is_match(r"import \*|INSTALLED_APPS =", project.tree.text(path)) {
         let need =
             Need::new(NAME, "its settings for production", path).with([Remedy::set("env", NAME, module)]);
@@ -150,7 +151,7 @@ fn production_mode(project: &Project<'_>, variable: &Variable<'_>) -> Option<Rem
     if variable.is_named(r"^(IS_|DJANGO_)?PRODUCTION$") && !variable.is_on_by_default() {
         return Some(variable.switch_on());
     }
-    // Use the project's own name for production mode, such as `prod`, as found in its deployment files.
+    // Use the project's own value for production mode, such as `prod`, from another platform's file.
     let is_production = |value: &str| is_match(r"(?i)^([\w.]+\.)?prod(uction)?(Config)?$", value);
     if variable.is_named(MODE_NAME)
         && !variable.default_value().is_some_and(is_production)

@@ -14,7 +14,7 @@ use crate::needs::variables::Variable;
 use crate::needs::{Need, Remedy};
 use crate::pattern::{Pattern, capture, capture_all, is_match};
 
-/// The new location for data that the application would otherwise write into its source directory.
+/// The directory to use for data that the application would by default write into its source directory.
 const DATA_DIRECTORY: &str = "/data";
 const MAX_VOLUMES: usize = 16;
 /// Temporary directories, which get no volume. Many Dockerfiles for Java have `VOLUME /tmp`, and a volume
@@ -93,7 +93,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
 fn check_sqlite(project: &Project<'_>, findings: &mut Findings, data_directory: Option<&Variable<'_>>) {
     let connection = Connection::find(project, &database::NAMING);
     let is_file = |variable: &&Variable<'_>| variable.is_named(SQLITE_NAME) || names_sqlite_file(variable);
-    // If the application has a PostgreSQL driver, assume that a URL without an example value is for PostgreSQL.
+    // Skip the database URL variables if a PostgreSQL driver is present, as they are probably not for SQLite.
     let urls = connection.urls.iter().copied().filter(|_| !project.has_package(r"^(pg|postgres|rails)$"));
     let candidates = path_variables(project).filter(is_file).chain(urls);
     let variable = candidates.min_by_key(|variable| {
@@ -148,7 +148,7 @@ pub(super) fn check_declared_volumes(project: &Project<'_>, findings: &mut Findi
     }
 }
 
-/// Proposes the volumes from another platform's files, with the variables that point into them.
+/// Proposes a volume for each mount in another platform's files, plus the variables that point into it.
 fn check_platform_mounts(project: &Project<'_>, findings: &mut Findings) {
     for mount in project.platforms.mounts.iter().take(MAX_VOLUMES).filter(|_| project.spec.volumes.is_empty())
     {
@@ -171,8 +171,8 @@ fn check_platform_mounts(project: &Project<'_>, findings: &mut Findings) {
             .chain(&others)
             .map(|(name, stated)| Remedy::set("env", name, &*stated.value))
             .collect();
-        // With a generated image, keep the mount only if a variable points to it. Any other mount path is
-        // specific to the other platform's image.
+        // With a generated image, propose the volume only if a variable points into it. Without such a
+        // variable, the mount path is meaningful only in the other platform's image.
         let applies = project.own_dockerfile().is_some() || !settings.is_empty();
         if applies
             && !is_unused
@@ -186,7 +186,7 @@ fn check_platform_mounts(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Reports a start command whose `mkdir` would fail because a volume is already mounted there.
+/// Reports a start command whose `mkdir` would fail because a volume is already mounted at that path.
 fn check_start_command(project: &Project<'_>, findings: &mut Findings) {
     let command = &project.dockerfile.image.command;
     if project.spec.processes.get("web").is_some_and(|web| web.command.is_empty())
@@ -212,7 +212,7 @@ fn names_sqlite_file(variable: &Variable<'_>) -> bool {
         || fallbacks.any(|text| is_match(r#"\.(db|sqlite3?)["'`]"#, text) && !text.contains("backends."))
 }
 
-/// Returns the path in a value such as `./data` or `sqlite:////data/app.db`.
+/// Returns the absolute path in the image for a value such as `./data` or `sqlite:////data/app.db`.
 fn location(project: &Project<'_>, value: &str) -> String {
     let path = capture(r"^(?:sqlite[\w+]*:/{0,3}|file:)?([^?]*)", value).unwrap_or_default();
     resolve(&project.dockerfile.image.working_dir, path)
@@ -228,7 +228,7 @@ fn current_path(project: &Project<'_>, variable: &Variable<'_>) -> Option<String
 }
 
 fn is_settled(project: &Project<'_>, findings: &Findings, variable: &Variable<'_>) -> bool {
-    // Assume that a variable set in the cluster points to an existing volume, because only its name is known.
+    // If the variable is set in the cluster, its value is unknown. Assume that it points into a volume.
     let may_be_on_volume =
         project.input.cluster_variables.contains(&variable.name) && !project.spec.volumes.is_empty();
     may_be_on_volume
@@ -258,7 +258,7 @@ fn keep_directory(project: &Project<'_>, findings: &mut Findings, name: &str, va
     let example = || variable.public_sample_like(r"^[\w./-]+$").map(|value| location(project, value));
     let path = current_path(project, variable).or_else(example).filter(|path| can_be_volume(project, path));
     let path = path.unwrap_or(format!("/{name}"));
-    // Keep an example's trailing slash, because some applications append file names without adding one.
+    // Keep the example value's trailing slash, because some applications append file names directly.
     let slash = if variable.sample_like(r"/$").is_some() { "/" } else { "" };
     let need = Need::new(name, format!("a volume for its {name}"), variable.evidence());
     // Leave the variable unset if it already defaults to this path. Setting it could give a string to Python
@@ -278,8 +278,8 @@ fn keep_sqlite_by_variable(project: &Project<'_>, findings: &mut Findings, varia
     if is_settled(project, findings, variable) {
         return;
     }
-    // Do not move a committed database file, because it may already contain the tables. A new volume that is
-    // mounted at its directory starts with a copy of the file.
+    // Do not move a SQLite file that is committed to the project, because it may already contain the tables.
+    // Mount the volume at its directory instead: a new volume starts with a copy of the image's files.
     let is_shipped = |path: &str| {
         project.tree.paths().any(|file| file_name(file) == file_name(path) && project.tree.is_uploaded(file))
     };
@@ -369,7 +369,7 @@ fn keep_fixed_uploads(project: &Project<'_>, findings: &mut Findings) {
             },
         )
     };
-    // Without `MEDIA_ROOT`, Django stores uploads relative to the working directory.
+    // Without `MEDIA_ROOT`, Django stores uploads in `upload_to` under the working directory, so use that.
     let unconfigured = || {
         let (source, found) = project
             .find(r#"upload_to=["']([\w-]+)"#)
@@ -411,7 +411,7 @@ fn volumes<'a>(project: &Project<'a>, findings: &'a Findings) -> impl Iterator<I
     project.spec.volumes.iter().map(|(name, path)| (name.as_str(), path.as_str())).chain(proposed)
 }
 
-/// Returns the directory for a database file. Avoids the volume for uploads, which may be served publicly.
+/// Returns the directory for a SQLite file. Never picks the uploads volume, which may be served publicly.
 fn data_volume(project: &Project<'_>, findings: &Findings) -> String {
     let mut paths = volumes(project, findings).map(|(_, path)| path);
     paths.find(|path| is_match(r"^(/app)?/(data|db)$", path)).unwrap_or(DATA_DIRECTORY).to_owned()
@@ -422,8 +422,8 @@ fn is_kept(project: &Project<'_>, findings: &Findings, path: &str) -> bool {
         || volumes(project, findings).any(|(_, volume)| is_within(path, volume))
 }
 
-/// Reports `need`, and adds a volume at `path` to its remedies unless a volume already covers that path. A
-/// need without any remedy is not reported.
+/// Reports `need`, and adds a volume at `path` to its remedies. The volume is omitted if `path` is already on
+/// a volume or marked disposable. If that leaves the need without a remedy, nothing is reported.
 fn add_with_volume(project: &Project<'_>, findings: &mut Findings, need: Need, name: &str, path: &str) {
     let need =
         need.with((!is_kept(project, findings, path)).then(|| new_volume(project, findings, name, path)));

@@ -1,4 +1,4 @@
-//! Finds workers and schedules.
+//! Detects the background workers and scheduled jobs that an application needs.
 
 use super::Findings;
 use super::server::DEVELOPMENT_COMMAND;
@@ -11,8 +11,8 @@ use crate::needs::{Need, Remedy};
 use crate::pattern::{Pattern, capture, is_match};
 
 const CELERY_TASK: Pattern = r"\.(delay\w*|apply_async)\(|(?i:beat_schedule)|add_periodic_task";
-/// For each task queue: how it is recognized, its worker's command, and whether it needs a broker. `APP` stands for
-/// Celery's module.
+/// For each task queue: the clues that identify it, its worker command, and whether it needs a broker. In a
+/// command, `APP` is a placeholder for the Python module that defines the Celery application.
 const WORKERS: [(&[Clue], &str, bool); 12] = [
     (
         &[Package(r"^celery$"), Code(CELERY_TASK), NoCode(r"(?m)^\w*ALWAYS_EAGER = True")],
@@ -66,8 +66,8 @@ const RUNS_WORKERS: Pattern =
 /// Matches schedulers, which must run as a single instance.
 const SCHEDULER: Pattern = r"beat|clock|schedule|cron| -B\b";
 const OTHER_SERVER: Pattern = r"^(gunicorn|uvicorn|daphne) ";
-/// Matches management commands. Such a command is assumed to be a one-off task, unless the command or its
-/// process name matches [`LASTING_WORDS`].
+/// Matches management commands such as `manage.py` or `rake`. They count as one-off tasks rather than
+/// workers, unless the command or its process name matches [`LASTING_WORDS`].
 const MANAGEMENT_COMMAND: Pattern = r"manage\.py|\b(flask|rake|artisan) ";
 const LASTING_WORDS: Pattern =
     r"work|queue|job|task|run|cluster|consum|listen|loop|horizon|beat|clock|schedule";
@@ -176,7 +176,7 @@ fn check_schedules(project: &Project<'_>, findings: &mut Findings) {
     findings.add(Need { remedies: need.remedies.into_iter().map(Remedy::guessed).collect(), ..need });
 }
 
-/// Replaces `APP` with Celery's module, and makes the command run in the right directory.
+/// Replaces `APP` with the Celery application's module, and makes the command run in the right directory.
 fn complete(project: &Project<'_>, command: &str) -> Option<String> {
     let mut command = command.to_owned();
     if command.contains("APP") {
@@ -190,7 +190,7 @@ fn complete(project: &Project<'_>, command: &str) -> Option<String> {
 
 fn process(project: &Project<'_>, name: &str, command: &str) -> Vec<Remedy> {
     let section = format!("processes.{name}");
-    // Clear an entry point that ignores its arguments, because it would start the web server instead of the worker.
+    // Clear an entry point that ignores its arguments, because it would start the web server, not the worker.
     let wrapper = &project.dockerfile.image.entrypoint;
     let ignores_command =
         wrapper.contains("entrypoint") && !is_match(r"\$\{?[@*1]", &project.scripts.expand(wrapper));

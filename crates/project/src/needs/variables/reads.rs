@@ -7,7 +7,7 @@ use crate::needs::code;
 use crate::needs::project::{CONFIGURATION_FILE, Source};
 use crate::pattern::{Pattern, capture, find_all, is_match, look_up};
 
-/// Pairs of patterns: the first matches file names, and the second captures variable names in those files.
+/// Ways to read a variable, as pairs: a pattern for file paths, and one that captures the variable's name.
 const ACCESSORS: [(Pattern, Pattern); 7] = [
     ("", r#"\b\w*(?:env|Env|ENV)\w*(?:(?:\.|::)\w+)?!?[(\[]\s*["']([A-Z][A-Z0-9_]+)["']"#),
     (r"\.py$", r#"\bconfig\(\s*["']([A-Z][A-Z0-9_]+)["']"#),
@@ -39,7 +39,7 @@ const FALLBACKS: [Pattern; 3] = [
     r"(?s)\bdefault\w*\s*[=:(]\s*(.+)",
     r"(?s)^\s*,\s*((?:[^\w\s)]|\w+[^\w=]).*)",
 ];
-/// A field in a schema of Zod, Joi, envalid, AdonisJS and their like.
+/// Matches a variable declared in a validation schema of Zod, Joi, envalid, AdonisJS or a similar library.
 const SCHEMA_FIELD: Pattern = r"(?m)^\s*([A-Z][A-Z0-9_]+):\s*(?:(?:z|v|Joi|joi|yup|Env\.schema|envField|Type)\s*\.|(?:str|num|bool|port|url|host|email)\()";
 
 pub(super) fn find(source: &Source<'_>) -> Vec<(String, Read)> {
@@ -61,7 +61,7 @@ pub(super) fn find(source: &Source<'_>) -> Vec<(String, Read)> {
 
 fn accessors(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
     let text = &source.code;
-    // django-environ declares defaults separately, as in `Env(DEBUG=(bool, False))`.
+    // Collect django-environ's defaults, which are declared separately, as in `Env(DEBUG=(bool, False))`.
     let declarations = find_all(r"\b([A-Z][A-Z0-9_]+)=\(\s*\w+,\s*(.{1,200})", text);
     let defaults: BTreeMap<_, _> =
         declarations.iter().map(|found| (found.groups[0], found.groups[1])).collect();
@@ -100,7 +100,7 @@ fn accessors(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
     }
 }
 
-/// Returns whether the code in `after` raises an error if the variable that `statement` reads is unset.
+/// Returns whether the code that follows `statement` (`after`) raises an error if the variable is unset.
 fn is_checked(statement: &str, after: &str) -> bool {
     if is_match(r"^\s*if (\(![\w.]+\)|not [\w.]+\([^()]*\):)[ {]*$", statement) {
         return is_match(r"^\s*(throw|raise) ", after);
@@ -111,7 +111,7 @@ fn is_checked(statement: &str, after: &str) -> bool {
         && !statement.contains(" or ")
 }
 
-/// Returns whether code nested in these blocks might be skipped at startup in production.
+/// Returns whether code inside `blocks` (one block header per line) might not run at startup in production.
 fn is_conditional(blocks: &str) -> bool {
     blocks.lines().any(|head| {
         is_match(r"\b(if|elif|else|unless|try|except|defp?|function|case|when|async)\b|=>|^\)|\) \{$|^class (Dev|Test)", head)
@@ -119,7 +119,7 @@ fn is_conditional(blocks: &str) -> bool {
     })
 }
 
-/// Finds schemas, destructuring of `process.env`, and imports from SvelteKit's `$env/static`.
+/// Finds variables in schemas, in destructuring of `process.env`, and in SvelteKit's `$env/static` imports.
 fn javascript_declarations(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
     let mut add = |name: &str, statement: &str, fallback: Option<&str>, is_required| {
         let (place, statement) = (source.path.to_owned(), statement.to_owned());
@@ -128,7 +128,7 @@ fn javascript_declarations(source: &Source<'_>, reads: &mut Vec<(String, Read)>)
             Read { place, statement, fallback: fallback.map(str::to_owned), is_required, ..Read::default() },
         ));
     };
-    // NestJS validates its variables as the fields of a class.
+    // Find variables that are declared as decorated class fields, which is how NestJS validates them.
     for found in
         find_all(r"(?m)^\s+@\w+\(.*\n\s+([A-Z][A-Z0-9_]+)[?!]?(?::[^=;]*)?(?: ?= (.*))?;", &source.code)
     {
@@ -153,7 +153,7 @@ fn javascript_declarations(source: &Source<'_>, reads: &mut Vec<(String, Read)>)
     }
 }
 
-/// Finds the fields of Pydantic's settings, and those of django-configurations.
+/// Finds the variables that are declared as fields of Pydantic or django-configurations settings classes.
 fn settings_classes(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
     let (text, place) = (&source.code, || source.path.to_owned());
     let classes =
@@ -169,7 +169,7 @@ fn settings_classes(source: &Source<'_>, reads: &mut Vec<(String, Read)>) {
                 .or(capture(FALLBACKS[1], field));
             let alias = capture(r#"(?:alias|env)=(?:\w+\()?["'](\w+)"#, field);
             let name = alias.map_or_else(|| format!("{prefix}{}", found.groups[0]), str::to_owned);
-            // Skip a field that reads its variable itself, because `ACCESSORS` already finds it.
+            // Skip a field that reads its variable explicitly, because `ACCESSORS` already finds that read.
             if !is_match(
                 r"ClassVar|model_config|Settings\b|getenv|environ\b|config\(|= f.(postgres|redis|mysql|\{)\S*\{",
                 field,
