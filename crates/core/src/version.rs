@@ -1,11 +1,12 @@
-//! Chooses a log format that every node understands while two program versions run side by side.
+//! Chooses a log format that every node understands while two versions of Temps run side by side.
 //!
 //! A new cluster uses the newest format. A cluster created by an older version keeps that version's format,
-//! and can be downgraded, until all nodes are upgraded and an admin uses a feature that the older version
-//! lacks.
+//! so it can still be downgraded. The format changes once all nodes are upgraded and an admin uses a feature
+//! that the older version lacks.
 //!
-//! Each release has one format, and a cluster only ever moves to the format of a release. The formats between
-//! them come from development versions. Their entries still replay, so their constants remain.
+//! Each released version of Temps has one format, and a cluster only ever switches to one of those formats.
+//! The formats between them come from development versions. Their constants remain, because entries in those
+//! formats must still replay.
 
 mod behavior;
 mod min_format;
@@ -70,10 +71,10 @@ pub const VOLUMES_FORMAT: u16 = 19;
 /// Adds managed databases.
 pub const DATABASES_FORMAT: u16 = 20;
 
-/// Everything that version 0.16 adds.
+/// The log format of version 0.16.
 pub const FORMAT_0_16: u16 = 21;
 
-/// Everything that version 0.17 adds. It may change until it is listed in [`RELEASED_FORMATS`].
+/// The log format of version 0.17. It may change until it is listed in [`RELEASED_FORMATS`].
 pub const FORMAT_0_17: u16 = 22;
 
 /// The log formats of released versions. Neither their encoding nor the effect of their entries may change.
@@ -133,8 +134,8 @@ pub fn supported_by_all(state: &ClusterState) -> u16 {
     state.nodes.values().map(|node| supported_by(&node.version)).min().unwrap_or(LOG_FORMAT)
 }
 
-/// Returns the log format in which to write a command. That is the cluster's format if it suffices, and otherwise
-/// the format of the newest release that all nodes support.
+/// Returns the log format in which to write a command. That is the cluster's current format if it suffices,
+/// and otherwise the format of the newest Temps version that all nodes support.
 ///
 /// # Errors
 /// Fails if a node runs a version that does not support the command.
@@ -164,7 +165,8 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     {
         required_format = required_format.max(ISOLATION_FORMAT);
     }
-    // Require log format 22 for a promotion after the last step, because older formats refuse it.
+    // Require log format 22 to promote a release that is already fully rolled out and is only being
+    // monitored. Older formats refuse such a promotion.
     if matches!(command, Command::Promote { deployment, .. } if release_to_keep(state, *deployment).is_some())
     {
         required_format = required_format.max(FORMAT_0_17);
@@ -197,8 +199,8 @@ pub fn pending_upgrade(state: &ClusterState) -> Option<u16> {
     for_command(state, &Command::Upgrade).ok().filter(|format| *format > current(state))
 }
 
-/// Returns the newest log format that a program version supports, out of the released formats and this
-/// build's format.
+/// Returns the newest log format that a Temps version supports. Only the released formats and this build's
+/// format are considered.
 fn release_format(program_version: &str) -> u16 {
     let supported = supported_by(program_version);
     let mut formats = RELEASED_FORMATS.iter().copied().chain([LOG_FORMAT]);
@@ -227,8 +229,9 @@ fn has_volumes(state: &ClusterState, node: NodeId) -> bool {
     state.environments.values().any(|environment| environment.volume_node == Some(node))
 }
 
-/// Whether a command behaves differently in log format [`ISOLATION_FORMAT`] and later. If so, it is written
-/// only in that format once all nodes support it: closing the security holes matters more than being able to downgrade.
+/// Whether a command is affected by the security fixes in log format [`ISOLATION_FORMAT`]. Such a command
+/// switches the cluster to a newer format if all nodes support that format. Closing the security holes
+/// matters more than being able to downgrade.
 fn needs_isolation_format(state: &ClusterState, command: &Command) -> bool {
     let has_overlapping_host =
         |project: &str, spec| shared_hosts::overlapping_hosts(state, project, spec).next().is_some();

@@ -11,11 +11,11 @@ use crate::{backups, recovery, text};
 
 /// How long a request waits at the edge while its application's volumes have a task.
 pub const MAX_REQUEST_WAIT: Millis = 90_000;
-/// Estimates for moving volumes: the downtime if nothing has changed since the first copy pass, and the rate
-/// at which changes are copied. See docs/reference/volumes.md.
+/// Estimated downtime of a volume move if no data has changed since the first copy pass. Changed data adds to
+/// the downtime at the rate `MOVE_BYTES_PER_MS`. See docs/reference/volumes.md.
 const MIN_MOVE_PAUSE: Millis = 6_000;
 const MOVE_BYTES_PER_MS: u64 = 30_000;
-/// Delay before a new volume's first backup, which leaves time to fill it.
+/// Delay before a new volume's first backup, so that the application has time to write its initial data.
 const FIRST_BACKUP_DELAY: Millis = 15 * 60_000;
 
 #[must_use]
@@ -114,8 +114,8 @@ pub fn is_backup_urgent(state: &ClusterState, set: &VolumeSet) -> bool {
     is_unsafe && prepare::backup_node(state, set, node) != *holder
 }
 
-/// Returns when the volumes' first backup is due. It runs ahead of the regular schedule if the backup
-/// location has no backup of these volumes yet.
+/// Returns when the volumes' first backup is due, independently of the regular schedule. Returns `None` if
+/// the backup location already has a backup of these volumes, or if their last task was cancelled.
 #[must_use]
 pub fn first_backup_at(state: &ClusterState, set: &VolumeSet) -> Option<Millis> {
     // Count from the earliest release with volumes, so that further deployments do not postpone the backup.
@@ -203,7 +203,8 @@ pub fn describe_stage(state: &ClusterState, set: &VolumeSet, task: &VolumeTask) 
     }
 }
 
-/// Returns the [`risks`] of an environment's data, and why its last backup failed.
+/// Returns the [`risks`] to an environment's data, followed by the last error if its volume backups are
+/// failing.
 #[must_use]
 pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> {
     let set = state.volumes.get(&environment.id).filter(|set| rules(state, set).enabled);

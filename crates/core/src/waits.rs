@@ -1,7 +1,7 @@
-//! Waits: the differences between what should run and what runs, each with its cause and the command that resolves
-//! it.
+//! Explains why the cluster has not reached its desired state yet. Each [`Wait`] names one thing that is
+//! blocked, the cause, and a command that resolves it.
 //!
-//! The planner finds the waits while it plans, so they cannot disagree with its decisions.
+//! The planner produces the waits while it plans, so they always agree with its decisions.
 
 use crate::model::{
     ClusterState, Deployment, DeploymentId, Environment, EnvironmentId, InstanceId, Millis, NodeId,
@@ -16,7 +16,7 @@ pub use crate::plan::waits::{of_environment, of_nodes};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
     pub subject: WaitSubject,
-    /// What the subject waits for. The text follows "waits for".
+    /// What the subject waits for, worded to complete the sentence "The deployment waits for ...".
     pub blocker: String,
     /// Start of the wait. `None` until the leader has recorded it, and always `None` before log format 21.
     pub since: Option<Millis>,
@@ -27,14 +27,15 @@ pub struct Wait {
     /// lasts.
     pub on_expiry: String,
     pub way_out: WayOut,
-    /// A deployment that the operator can promote to accept the watched release, as an alternative to
-    /// `way_out`.
+    /// The deployment to promote if the operator wants to keep the release that is being monitored. It is
+    /// suggested as an alternative to `way_out`.
     pub keep: Option<DeploymentId>,
-    /// Whether something is wrong, as opposed to normal progress.
+    /// Whether the wait indicates a problem, as opposed to normal progress.
     pub is_problem: bool,
 }
 
-/// A command that ends a wait or, if there is none, shows what to fix.
+/// The `temps` command that is suggested for a wait. It either ends the wait, or shows details that help to
+/// fix the cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WayOut {
     Cancel(DeploymentId),

@@ -12,9 +12,9 @@ pub enum Workload<'a> {
     Application,
     /// The temporary environment of a branch or pull request.
     Preview,
-    /// Builds the image of a database, and runs no container.
+    /// An environment that only builds a managed database's image, and runs no container.
     DatabaseImage(&'a Database),
-    /// Runs one container of a database.
+    /// An environment that runs one container of a managed database, such as its primary.
     DatabasePart(&'a Database, DatabasePart),
 }
 

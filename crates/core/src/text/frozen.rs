@@ -1,14 +1,16 @@
 //! Messages whose wording must never change, because released versions send, store or match them.
 //!
-//! Do not add to this list: a caller that branches needs an enum, a field, an error code or an exit code.
+//! Do not add to this list. Code that must tell cases apart should use an enum, a field, an error code or an
+//! exit code instead of the text of a message.
 
 // Versions up to 0.16 send the following messages without an error code, and recognize them by their text.
 
 /// Part of the error that a removed node gets from its peers.
 pub const NODE_REMOVED: &str = "was removed";
-/// Part of the error for an operation that a database's image lacks.
+/// Part of the error that is returned when a database's image is too old to support an operation.
 pub const DATABASE_IMAGE_TOO_OLD: &str = "is too old for this";
-/// The error of an incomplete `temps recover`. The script `install.sh` has a copy.
+/// The error that `temps recover` returns when it could not restore everything. The script `install.sh`
+/// contains the same text.
 pub const RECOVERY_INCOMPLETE: &str = "not everything is back";
 /// Start of the failure reason when a build needed more memory than its node had free.
 pub const BUILD_OUT_OF_MEMORY: &str = "the build ran out of memory";
@@ -23,21 +25,25 @@ pub const ASSETS_WARNING: &str = "warning: ";
 
 /// Part of the error that version 0.15 returns for newer import operations.
 pub const UNKNOWN_DATABASE_OPERATION: &str = "the operation must be connect, import";
-/// Part of the error of a node that cannot look up a peer's key.
+/// Part of the error that an old node returns when it is asked for a peer's key, because it does not know
+/// that kind of request.
 pub const UNKNOWN_RAFT_MESSAGE: &str = "no kind of message";
 
-// These are stored as identifiers: in the log, in a file, or at a forge.
+// The following messages are stored and later used as identifiers: in the log, in a file, or at a Git host
+// such as GitHub.
 
 /// The problem that a node reports when its disk is full.
 pub const DISK_FULL: &str = "its disk is full, and nothing new is stored there; free some space";
-/// Start of the failure that versions up to 0.16 recorded for a repository with many refs.
+/// Start of the error that versions up to 0.16 recorded for a Git repository with too many branches and tags.
 pub const TOO_MANY_REFS: &str = "the repository has more than 2000 branches and tags";
-/// The reason for not deploying a ref that has no rule.
+/// The reason that is recorded when a branch or tag is not deployed because `[push]` maps it to no
+/// environment.
 pub const NO_ENVIRONMENT: &str = "no environment matches this ref";
 /// Comment in `server.toml` that marks the cluster's first node. A repeated `temps cluster create` finds that
 /// node by this line.
 pub const CREATED_MARK: &str = "# `temps cluster create` founded the cluster on this node.";
-/// Like [`CREATED_MARK`], for `--recover`.
+/// Comment in `server.toml` that marks the node on which `temps cluster create --recover` recovered the
+/// cluster.
 pub const RECOVERED_MARK: &str = "# `temps cluster create` recovered the cluster on this node.";
 
 /// Returns the heading of a project's comment on a pull request. Temps finds the comment again by this heading.
@@ -46,7 +52,8 @@ pub fn preview_heading(project: &str) -> String {
     format!("**Preview of {project}**")
 }
 
-/// Returns the key of a deployment's warning among the problems of a repository.
+/// Returns the key under which a deployment's warning is stored in the `problems` map of a connected Git
+/// repository.
 #[must_use]
 pub fn warning_subject(number: usize, environment: &str) -> String {
     format!("warning {number} for {environment}")

@@ -15,7 +15,7 @@ pub enum Stage {
     Finalizing,
     /// All instances were replaced, but too many requests did not reach any instance.
     Serving,
-    /// The deployment failed, but its release stays.
+    /// The deployment failed, but its release was not rolled back.
     Kept,
 }
 
@@ -162,8 +162,10 @@ impl Disruptions {
     }
 }
 
-/// Returns a line such as `1204 requests during the deployment, 3 failed, of which 3 got a 5xx from the application, 2
-/// assets missed.` `failed` excludes the `app_errors`. All counts except the first two are omitted if they are 0.
+/// Formats a deployment's request counts, such as `1204 requests during the deployment, 3 failed.`
+///
+/// The printed number of failures is the sum of `failed` and `app_errors` (5xx responses from the
+/// application). The line also lists `app_errors` and each count in `disruptions`, unless they are 0.
 #[must_use]
 pub fn format_traffic(requests: u64, failed: u64, app_errors: u64, disruptions: Disruptions) -> String {
     let unit = if requests == 1 { "request" } else { "requests" };

@@ -6,11 +6,13 @@ use crate::model::ClusterState;
 
 /// A log format. Each predicate is true for the format that introduced its behavior, and for all later ones.
 ///
-/// Three formats can differ during an upgrade and when old entries are replayed. Use:
+/// There are three formats to choose from, which can differ during an upgrade or a replay of old entries.
+/// Use:
 ///
-/// - the entry's format (`self.format` in `apply`) to decide the effect of that entry;
+/// - the log entry's format (`self.format` in `apply`) to decide the effect of that entry;
 /// - the [cluster's format](ClusterState::format) to propose commands, and to derive values from the state;
-/// - the format that [all nodes support](Self::of_all_nodes) if a feature only needs new enough programs.
+/// - the format that [all nodes support](Self::of_all_nodes) if a feature only requires that every node runs
+///   a recent enough version of Temps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogFormat(pub u16);
 
@@ -63,9 +65,9 @@ questions! {
         has_wildcard_domains,
         /// An uploaded certificate belongs to an environment.
         has_certificate_owners,
-        /// A process may be scaled to no instances.
+        /// A process may be scaled to zero instances.
         scales_to_zero,
-        /// A superseded deployment sends a notification.
+        /// A notification is sent when a newer deployment supersedes an unfinished one.
         notifies_of_superseded_deployments,
         /// A rollback leaves out the domains that now belong to other environments.
         drops_moved_domains,
@@ -89,7 +91,7 @@ questions! {
     }
 
     COMPACT_FORMAT {
-        /// A finished deployment keeps totals instead of the counts of each node.
+        /// A finished deployment stores only its total request counts, instead of the counts of each node.
         compacts_traffic,
         /// Snapshots are compressed.
         compresses_snapshots,
@@ -99,9 +101,10 @@ questions! {
         /// Only versions after 0.7 write this format, so the [old defaults](crate::legacy_defaults) no longer
         /// apply to every environment.
         is_newer_than_0_7,
-        /// The state hash leaves out the messages that `apply` writes, so their wording may change.
+        /// The state hash excludes the human-readable messages that `apply` writes, so their wording may
+        /// change.
         allows_new_wording,
-        /// Sharing a host with another project needs the deployer role in that project.
+        /// Using a host name that another project already uses requires the deployer role in that project.
         protects_shared_hosts,
         /// A preview cannot take over an existing environment.
         protects_environments_from_previews,
@@ -114,12 +117,14 @@ questions! {
     }
 
     ASSETS_FORMAT {
-        /// Assets are archived, and edges count missed assets, 4xx responses and closed WebSockets.
+        /// Static assets are archived. Edge proxies count requests for missing assets, 4xx responses and
+        /// closed WebSockets.
         archives_assets,
     }
 
     MACHINES_FORMAT {
-        /// Nodes report memory, reachability and hung instances, and can be degraded, unreachable or stable.
+        /// Nodes report their memory, their reachability and their hung instances. A node can be marked as
+        /// degraded, unreachable or stable.
         tracks_node_health,
         /// A node can be drained for a reboot or a shutdown.
         has_reboots,
@@ -127,7 +132,8 @@ questions! {
         rebalances,
         /// Outages, OOM kills and requests that reached no instance are recorded and reported.
         tracks_outages,
-        /// An application whose volumes' node is lost or removed does not restart elsewhere on empty volumes.
+        /// If the node that stores an application's volumes is lost or removed, the application is not
+        /// restarted on another node, where its volumes would be empty.
         waits_for_lost_volumes,
     }
 
@@ -136,19 +142,22 @@ questions! {
         records_pushed_refs,
         /// A connected repository records each of its problems.
         records_repository_problems,
-        /// Connecting a repository again keeps its processed commits and its queued statuses.
+        /// Reconnecting a Git repository keeps the record of processed commits, and the commit statuses that
+        /// have not been sent yet.
         keeps_repository_on_reconnect,
-        /// A pull request from a fork cannot be approved if the forge has a restriction on forks.
+        /// A pull request from a fork cannot be approved for a preview on Bitbucket, which does not serve the
+        /// fork's commits.
         restricts_forks,
         /// The forge is notified when a preview is removed.
         reports_removed_previews,
         /// New releases get the current defaults of `pass_authorization` and `rewrite_redirects`.
         has_route_defaults,
-        /// `routes.basic_auth` refuses a line of an htpasswd file.
+        /// `routes.basic_auth` rejects credentials with a hashed password, as found in an htpasswd file.
         refuses_password_hashes,
         /// Deploying an unchanged release starts a stopped environment.
         starts_on_unchanged_deploy,
-        /// A wildcard certificate gets an expiry warning if its own order has failed.
+        /// A wildcard certificate gets an expiry warning if the ACME order for the wildcard name has failed.
+        /// Older formats only check the orders for the host names that the certificate serves.
         warns_of_failed_wildcard_orders,
     }
 
@@ -157,7 +166,8 @@ questions! {
         records_timings,
         /// The first instance starts while its image is being stored.
         starts_early,
-        /// Nodes write version 2 of image manifests.
+        /// Nodes write version 2 of image manifests, which stores a layer's tar headers separately from its
+        /// file contents.
         splits_image_headers,
     }
 
@@ -172,129 +182,155 @@ questions! {
     }
 
     FORMAT_0_16 {
-        /// Releases have verdicts and probations, and waits are recorded.
+        /// Each release has a verdict on whether it works, and can be monitored after its deployment
+        /// (probation). The state also records [waits](crate::waits).
         has_verdicts,
-        /// Only versions after 0.15 write this format. A cluster that jumps to it keeps its old defaults.
+        /// Only versions after 0.15 write this format. If a cluster switches to it directly from a format
+        /// before 16, the existing projects and environments keep their old default settings.
         is_newer_than_0_15,
         /// Projects and environments record the format in which they were created.
         records_creation_format,
         /// New environments get the defaults for [overload](crate::legacy_defaults::has_overload_defaults).
         has_overload_defaults,
-        /// `apply` enforces the limits on an environment's instances.
+        /// `apply` enforces the limits on an environment's instance count and on the total size of its
+        /// settings.
         limits_growth,
-        /// Each actor keeps a share of the older audit entries.
+        /// The audit log retains some older entries for each actor, instead of always dropping the oldest
+        /// entries.
         has_audit_shares,
         /// Waiting for a builder does not count as build time, and an urgent build interrupts others.
         queues_builds,
-        /// A plain variable can serve as a build secret.
+        /// An ordinary (non-secret) environment variable can be used as a build secret.
         accepts_variables_as_build_secrets,
-        /// Deploying an unchanged release is not skipped if no node has its artifact any more.
+        /// An unchanged release is deployed again if no node has its image any more. Older formats skip that
+        /// deployment.
         redeploys_lost_artifacts,
-        /// A first release that is live is not cancelled by the next deployment.
+        /// Once an environment's first deployment is live, a newer deployment does not cancel it.
         keeps_first_release,
         /// Scaling adapts the remaining steps of a rollout.
         rescales_rollouts,
-        /// Only instances of the deployment's own release extend its deadline.
+        /// A deployment's deadline is not extended when an instance of the old release restarts.
         ignores_old_restarts,
-        /// Failures are counted for each process and release, and those of a lost node are ignored.
+        /// The restart backoff counts crashes separately for each process and release. It ignores instances
+        /// that went down with their node.
         backs_off_per_process,
-        /// Instances record when they were withdrawn and stopped.
+        /// Instances record when they were taken out of routing, and when they were told to stop.
         records_drain_times,
-        /// A replaced instance gets the drain timeout of its successor, if that is longer.
+        /// An instance that is being replaced uses the new release's drain timeout, if that is longer than
+        /// its own.
         raises_drain_timeouts,
-        /// Deployments record outages and killed workers.
+        /// A deployment records whether an outage occurred during it, and how many worker instances were
+        /// killed.
         records_incidents,
         /// An outage records each process that is down.
         tracks_outages_per_process,
-        /// A deployment collects the last counts of every edge, and records which are missing.
+        /// Before a deployment ends, it collects the final request counts from every edge proxy. It also
+        /// records the nodes whose counts are missing.
         has_final_reports,
-        /// Edges count unanswered, overloaded and excused requests, and report requests that keep failing.
+        /// Edge proxies count requests that got no response, that were rejected for overload, or whose
+        /// failure is not blamed on the release. They also report when requests keep failing.
         counts_unanswered_requests,
-        /// Nodes report the error lines of workers.
+        /// Nodes report how many error lines each worker instance has logged.
         counts_error_lines,
         /// Failures during the failover of a linked database do not count against a release.
         excuses_failovers,
-        /// A release command is rehearsed and guarded, and its harm to the live release is measured.
+        /// A release command is first tried on a copy of the database, and is then monitored while it runs on
+        /// the real one. Its effect on the live release's requests is measured.
         guards_release_commands,
-        /// A release command that removes parts of the schema can be cancelled, and the new release stays.
+        /// A release command can be cancelled after it has begun to remove parts of the database schema. The
+        /// new release then stays live, because the previous release may need the removed parts.
         cancels_irreversible_commands,
-        /// The cluster's domain can change, so an environment may have former addresses.
+        /// The cluster's domain can change, so an environment may also have host names under a former domain.
         has_cluster_domain_changes,
-        /// The wildcard certificate of the cluster's domain is kept while no application uses it.
+        /// The wildcard certificate for the cluster's domain is retained even if no application uses it.
         keeps_cluster_wildcard,
         /// Nodes report the size of their disk.
         reports_disk_size,
-        /// A drain needs another node with the image's CPU architecture.
+        /// A node can be drained only if another node has the CPU architecture that its instances' images
+        /// need.
         checks_architecture_in_drains,
-        /// A job's schedule resumes after a wrong clock has moved its last handled time into the future.
+        /// A scheduled job resumes after a clock that was far ahead has been corrected. In older formats, the
+        /// job does not run until the wrong time is reached.
         rewinds_schedules,
-        /// Backups of the cluster list the data that can be restored through them, and images are saved
-        /// off-site.
+        /// Each cluster backup lists the databases, volumes and releases that it can restore. Images are also
+        /// saved to backup destinations.
         records_backup_contents,
-        /// A restore records the volume backups that it finds in storage but that the state does not list.
+        /// A restore adds volume backups to the cluster state if they exist in storage but are not listed
+        /// yet.
         records_found_backups,
-        /// Nodes report data outside `[volumes]`, and deployments warn about volumes that they unmount.
+        /// Nodes report data that containers write outside `[volumes]`. A deployment warns if the new release
+        /// no longer mounts a volume.
         reports_unsaved_data,
         /// Databases have no public host names.
         hides_database_hosts,
-        /// Database images have a protocol, limits and parameters, and their OOM kills are recorded.
+        /// Database containers use a versioned protocol with their node, and support limits and custom
+        /// parameters. Their OOM kills are recorded.
         has_database_protocol,
-        /// Every link to a database has a record, and a pooled link also sets a direct URL.
+        /// Every link from an application to a database has a record in the state. A link through the
+        /// connection pool also sets a variable with the direct (unpooled) URL.
         has_direct_urls,
     }
 
     FORMAT_0_17 {
         /// New environments get the [defaults of version 0.17](crate::legacy_defaults::has_0_17_defaults).
         has_0_17_defaults,
-        /// Credentials also expire on the wall clock.
+        /// Credentials expire by wall-clock time as well as by the cluster clock, which stops while there is
+        /// no leader.
         has_wall_clock_expiry,
         /// A token records the user who created it.
         records_token_creators,
-        /// The audit entry of an upgrade names the new format.
+        /// The audit entry of a cluster upgrade names the new log format.
         audits_format_switches,
-        /// Problems and failing background tasks are recorded and reported.
+        /// The state records the cluster's current problems and each node's failing background tasks, so that
+        /// they can be reported.
         records_problems,
         /// A deployment records when its image was first built.
         records_image_age,
-        /// A failed build says in a field whether it ran out of memory.
+        /// A failed build has a field that says whether the build ran out of memory.
         reports_builds_out_of_memory,
         /// `temps run` can use the release of a given deployment.
         runs_commands_in_deployments,
-        /// A promotion after the last step ends the watch period or the probation.
+        /// Promoting a fully rolled-out deployment accepts its release, and ends the monitoring (the watch
+        /// period or the probation) early.
         promotes_watched_releases,
-        /// A rollback can keep rotated secrets, and does so by default in new environments.
+        /// A rollback can keep the current values of rotated secrets, instead of restoring the old values.
+        /// This is the default in new environments.
         keeps_rotated_secrets,
-        /// The status of a release's home page is recorded.
+        /// The HTTP status of a release's home page is recorded.
         checks_home_pages,
-        /// The evidence against a release records when its newest sample began.
+        /// The traffic analysis of a release records the start time of its newest sample of requests.
         records_sample_times,
-        /// Drains wait for requests that are configured as long, and are shortened in fewer cases. A busy
-        /// instance does not count as failed.
+        /// A draining instance gets enough time for the long requests that its configuration declares, and
+        /// its drain timeout is shortened in fewer cases. An instance that misses health checks while it may
+        /// be busy with such requests does not count as failed.
         protects_long_requests,
-        /// If a release command times out, its database sessions are terminated, and the details that the
-        /// primary reports are stored with the deployment.
+        /// If a release command times out, its database sessions are terminated. The database primary's
+        /// report on those sessions is stored with the deployment.
         closes_timed_out_commands,
-        /// A deployment retries the failed certificate orders of its names.
+        /// A deployment triggers an early retry of the failed certificate orders for its host names.
         retries_certificates_early,
         /// An expired certificate is kept while one of its host names has no other certificate.
         keeps_expired_certificates,
-        /// An ACME certificate that nothing renews gets an expiry warning.
+        /// An ACME certificate that is in use but is not being renewed gets an expiry warning.
         warns_of_overdue_renewals,
-        /// Projects and connected repositories may have more refs, and old ones are archived.
+        /// Projects and connected Git repositories may have more branches and tags, and old ones are
+        /// archived.
         has_higher_ref_limits,
         /// A connected repository records when its access token expires.
         records_forge_token_expiry,
-        /// A job's history keeps the failed runs that a notification names.
+        /// A job's history retains each failed run that a notification refers to.
         keeps_reported_runs,
-        /// Missing images, completed uploads and moved database backups are recorded with their times.
+        /// The state has timestamps for when a backup destination began to lack an image, when all
+        /// images were last saved there, and when a database's backups moved to another destination.
         tracks_backup_progress,
         /// A backup destination records which Temps installation package is stored there.
         records_saved_packages,
         /// A backup task can apply the retention rules without making a backup.
         prunes_without_backup,
-        /// A new database may use the image of another.
+        /// A new database may reuse the image of another database.
         shares_database_images,
-        /// A database records its platform, and its program reports a revision.
+        /// A database records its engine and Debian versions. Its containers report the revision of the
+        /// `temps-database` program that they run.
         records_database_versions,
     }
 }

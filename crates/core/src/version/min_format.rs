@@ -1,7 +1,8 @@
 //! Computes the oldest log format that can represent a command and everything it contains.
 //!
-//! The format of the command itself is in its [properties](Command::properties). Every action, reason, cause,
-//! observation and topic is listed here, so adding one fails to compile until it is assigned a log format.
+//! The format of the command itself is in its [properties](Command::properties). The matches here list every
+//! variant of the enums that commands contain, so a new variant fails to compile until it is assigned a log
+//! format.
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
@@ -23,8 +24,8 @@ pub(super) fn for_command(command: &Command) -> u16 {
     command.properties().format.max(for_contents(command))
 }
 
-/// Returns the format that a command's contents need, which may be newer than the command itself. The schema test
-/// reports each field or variant that must be added here.
+/// Returns the log format that the values inside a command need. It may be newer than the format that
+/// introduced the command. The log schema test reports each new field or variant that must be added here.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the contents of a new command are as new as the command")]
 fn for_contents(command: &Command) -> u16 {
     match command {

@@ -1,7 +1,8 @@
 //! Finds the newest feature that a release uses.
 //!
-//! Every field of a [`Spec`] and of its sections is named here, so a new key of `temps.toml` does not compile
-//! until its log format is decided. A field that is bound to `_` is as old as its section, or is a [`Setting`].
+//! This module destructures every field of a [`Spec`] and of its sections, so a new key of `temps.toml` does
+//! not compile until it is assigned a log format. A field is bound to `_` if it needs no check of its own:
+//! either it was introduced together with its section, or it is checked as a [`Setting`].
 
 use super::{
     ASSETS_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, JOBS_FORMAT, LIFECYCLE_FORMAT, NETWORK_FORMAT,
@@ -21,7 +22,8 @@ pub struct Feature {
     pub name: &'static str,
 }
 
-/// Returns the newest feature of a release. Its log format is the oldest that can represent the release.
+/// Returns the newest feature that a release uses. That feature's log format is the oldest one that can
+/// represent the release.
 #[must_use]
 pub fn newest_feature(source: &Source, spec: &Spec) -> Feature {
     let mut newest = Feature { format: FIRST_FORMAT, name: "a release" };
@@ -35,8 +37,8 @@ pub fn newest_feature(source: &Source, spec: &Spec) -> Feature {
 }
 
 impl Feature {
-    /// Records the newest feature among the rows that the release uses. Each row is `(is_used, log format,
-    /// name)`.
+    /// Replaces `self` with the newest used feature in `rows`, if that feature is newer. Each row is
+    /// `(is_used, log format, name)`.
     fn consider<const N: usize>(&mut self, rows: [(bool, u16, &'static str); N]) {
         for (is_used, format, name) in rows {
             if is_used && format > self.format {

@@ -1,7 +1,8 @@
-//! Decides whether a command that needs a newer log format may switch the cluster to it.
+//! Decides whether a command that needs a newer log format may switch the cluster to that format.
 //!
-//! A switch rules out a downgrade and changes rules for every project, so it is left to the admins of the whole
-//! cluster. The leader writes it as a [`Command::Upgrade`] before the command, which puts it in the audit log.
+//! Only cluster-wide admins and the cluster itself may switch, because a switch prevents a downgrade and
+//! affects every project. The leader writes a separate [`Command::Upgrade`] before the command, so that the
+//! switch appears in the audit log.
 
 use super::current;
 use crate::apply::apply;
@@ -9,10 +10,12 @@ use crate::audit::parse_actor;
 use crate::command::{Command, Entry, Outcome, Rejection};
 use crate::model::{ClusterState, Role};
 
-/// Returns the entry that must precede `entry` to switch the log format, if it needs one.
+/// Returns the [`Command::Upgrade`] entry that must be written before `entry` to switch the log format.
+/// Returns `None` if no separate switch is needed.
 ///
 /// # Errors
-/// Fails if the entry's actor may not switch the format, or if the command would be refused after the switch.
+/// Fails if the entry's actor may not switch the format, if the entry deploys a preview, or if the command
+/// would be refused after the switch.
 pub fn switch_before(state: &ClusterState, entry: &Entry) -> Result<Option<Entry>, Rejection> {
     let active_format = current(state);
     if entry.version <= active_format || matches!(entry.command, Command::Init { .. } | Command::Upgrade) {
@@ -44,8 +47,9 @@ pub fn switch_before(state: &ClusterState, entry: &Entry) -> Result<Option<Entry
     }))
 }
 
-/// Whether the actor may switch the format: an admin of the whole cluster, or the cluster itself. For example, a node
-/// needs a newer format to report an architecture other than x86-64.
+/// Whether the actor may switch the log format. Cluster-wide admins may, and so may the planner and the
+/// nodes. A node must be able to switch because some reports need a newer format, such as that of an
+/// architecture other than x86-64.
 fn may_switch(state: &ClusterState, actor: &str) -> bool {
     match state.grant_of(actor) {
         Some(grant) => grant.global_role() == Some(Role::Admin),

@@ -66,8 +66,8 @@ pub fn prepare(state: &ClusterState, set: &VolumeSet, request: &TaskRequest) -> 
     }
 }
 
-/// Prepares to adopt a kept volume, by moving the environment's volumes to the node that stores it. They may
-/// already be on that node.
+/// Prepares a task that gives an environment the data saved from a removed container (`kept`). The task moves
+/// the environment's volumes to the node that stores that data. The volumes may already be on that node.
 pub(crate) fn prepare_adoption(
     state: &ClusterState,
     set: &VolumeSet,

@@ -1,4 +1,4 @@
-"""Creates and revokes logins on the primary, so that they match the node's instructions."""
+"""Creates and revokes PostgreSQL logins on the primary, so that they match the list that the Temps node sends."""
 
 import re
 import time
@@ -14,8 +14,8 @@ from .postgres import APP, CONNECTION_LIMIT, query_column, query_row, superuser
 from .processes import repeat
 
 ISSUED_LOGIN = re.compile(r"temps_(?:app|reader|operator|operator_reader|role_.+)_\d+")
-# The groups that `app` needs to see and terminate the application's sessions. Those sessions belong to separate login roles, so
-# PostgreSQL does not treat them as `app`'s own.
+# Predefined roles that let `app` see and terminate the application's sessions. `app` needs them because the application connects
+# with separate login roles, whose sessions PostgreSQL does not treat as `app`'s own.
 APP_GROUPS = ["pg_read_all_stats", "pg_signal_backend"]
 OPERATOR_GROUPS = ["pg_use_reserved_connections"]
 OPERATOR_SETTINGS = {"pg_stat_statements.track": "none"}
@@ -33,9 +33,10 @@ grant execute on function temps_access.find_login to {POOL};
 grant usage on schema temps_access to {POOL}
 """
 
-# The reader gets explicit grants instead of pg_read_all_data, which would also expose password hashes, the passwords of
-# subscriptions, and statistics about rows that a policy hides. Default privileges are set only for `app`. Setting them for other
-# roles would prevent the application from dropping those roles.
+# Generates the statements that give the READER role the read privileges that it still lacks. The predefined role pg_read_all_data
+# is not used, because it would also expose password hashes, the passwords of subscriptions, and statistics about rows that a policy
+# hides. Default privileges are set only for objects that `app` creates. Setting them for other roles would prevent the application
+# from dropping those roles.
 MISSING_GRANTS = f"""
 with owners as (select oid from pg_authid where not rolsuper),
 schemas as (select oid, nspowner from pg_namespace where nspname !~ '^pg_')
@@ -57,7 +58,7 @@ where relkind in ('r', 'p', 'v', 'm', 'S') and relowner in (table owners) and re
 
 class Access:
     def __init__(self) -> None:
-        # Extra fields to include in this copy's report to the node.
+        # Extra fields for the status report that this container sends to its node.
         self.report: PartReport = {}
         self._app_revoked_at = "-infinity"
         self._next_grants = 0.0
@@ -72,7 +73,8 @@ class Access:
                 self.apply(seen)
 
         def pause() -> None:
-            # Poll faster while a role is missing, because instances start right after the release command that creates it.
+            # Poll faster while a linked application's role does not exist yet. A release command may be about to create the role,
+            # and the application's instances need their login right afterwards.
             node.wait_until(lambda current: current != seen, 0.25 if self.report.get("missing_role") else 3)
 
         repeat("cannot update the logins", step, pause)
@@ -81,7 +83,7 @@ class Access:
         access = instructions.get("access")
         wanted = {login["name"]: login for login in access["logins"]} if access else {}
         with superuser() as session:
-            # Wait for the standby, so that a failover cannot undo a change that has been reported.
+            # Make commits wait for the standby, so that a failover cannot undo a change that was already reported to the node.
             session.execute("set synchronous_commit = on")
             self._restore_app_password(session, instructions["passwords"]["app"], is_revoked=bool(access) and APP not in wanted)
             _empower_app(session)
@@ -111,8 +113,8 @@ class Access:
             logins.set_password(session, APP, password)
             (self._app_revoked_at,) = query_row(session, "select now()::text")
         if is_revoked:
-            # Terminate the old sessions on every pass, because a connection that began before the password change can finish
-            # logging in much later.
+            # Terminate the sessions that predate the password change on every call, not just once. A connection that was opened
+            # before the change can finish logging in much later.
             logins.end_sessions(session, APP, self._app_revoked_at)
 
 
@@ -147,7 +149,8 @@ def _add(session: cursor, login: Login) -> bool:
     except logins.MissingRole:
         return False
     except psycopg2.errors.LockNotAvailable:
-        # Terminate the lock's holder, so that someone with a leaked password cannot block its rotation.
+        # Terminate the sessions that are changing roles, because one may hold the lock. Otherwise someone with a leaked password
+        # could block that password's rotation.
         _end_role_changes(session)
         raise
     return True

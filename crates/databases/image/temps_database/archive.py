@@ -1,6 +1,6 @@
 """Tracks the latest time to which the database can be restored. Runs on the primary.
 
-Point-in-time recovery can only stop at a commit that is later than the target time. The primary therefore regularly commits an
+Point-in-time recovery needs a commit after the target time, or it cannot stop there. The primary therefore regularly commits an
 empty transaction, called a marker, and switches to a new WAL segment. It writes no marker while the database is idle.
 """
 
@@ -17,7 +17,7 @@ from .node import Node, is_primary
 from .postgres import DATA, query_row, superuser
 from .processes import EXPECTED_ERRORS, VOLUME, now_ms
 
-# Interval between markers. The goal is an archived marker that is under a minute old, and 40 s leaves 20 s for archiving.
+# Interval between marker commits. The newest archived marker should be under a minute old, and 40 s leaves 20 s for archiving.
 INTERVAL_MS = 40_000
 # Archiving counts as failing when one file has waited for this long.
 MAX_WAIT_SECONDS = 90
@@ -27,7 +27,7 @@ NEW_SEGMENT_MIB = 4
 # Options for initdb. The WAL sizes are explicit, because initdb would scale their defaults down with the segment size.
 WAL_OPTIONS = (f"--wal-segsize={NEW_SEGMENT_MIB}", "--set=min_wal_size=80MB", "--set=max_wal_size=1GB")
 STATUS_DIR = DATA / "pg_wal/archive_status"
-# Touched by bin/pgbackrest-archive.
+# bin/pgbackrest-archive touches this file when it discards a WAL segment, which leaves a gap in the archive.
 DROPPED_FILE = VOLUME / "dropped-wal"
 
 
@@ -65,7 +65,7 @@ def requeue_inherited_wal(status_dir: Path, last_archived: str) -> None:
     # The segment in which a timeline ends is incomplete, and the next timeline has its content.
     complete = {name[8:]: name for name in segments}.values()
     for path in status_dir.glob("*.done"):
-        # Skip empty history files. They are placeholders that keep a timeline number from being reused.
+        # Do not archive empty timeline history files. They are placeholders that keep a timeline number from being reused.
         is_history = path.stem.endswith(".history") and _has_content(status_dir.parent / path.stem)
         if is_history or path.stem > last_archived and path.stem in complete:
             path.rename(path.with_suffix(".ready"))
@@ -112,10 +112,10 @@ class ArchiveTracker:
             raise
 
     def _save_marker(self, status: WalArchiveStatus) -> None:
-        """Writes the latest marker directly to the backup repository, so that a recovery can use it.
+        """Writes the time of the latest marker commit directly to the backup repository, so that a recovery can use it.
 
-        This is the fallback for when reporting to the cluster fails. The backup container saves only the markers that the cluster
-        has recorded.
+        The backup container normally does this, but only for markers that the cluster has recorded. This method is the fallback for
+        when the marker cannot be reported to the cluster.
         """
         if status["until"] != self._saved_until:
             pgbackrest.advance_marker(status["marker"], status["until"])

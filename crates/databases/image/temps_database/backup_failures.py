@@ -2,7 +2,8 @@
 
 from .processes import log, one_line
 
-# A scheduled backup is reported only after this many consecutive failures, because a start or a failover can cause a few.
+# A scheduled backup is reported as failing only after this many consecutive failures, because a few failures are normal while the
+# database starts or fails over.
 MIN_REPORTED_FAILURES = 3
 
 

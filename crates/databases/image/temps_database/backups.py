@@ -60,8 +60,8 @@ class Repository:
     def __init__(self, node: Node[BackupInstructions]) -> None:
         self._node = node
         self._status = node.instructions["status"].copy()
-        # The time of the last restore test, if it failed and damaged backups may be the cause. Setting it triggers a new full
-        # backup. A failure from before this container started is assumed to mean damage, because its cause is unknown.
+        # The time of the last restore test, if it failed and a damaged backup may be the cause. Setting it triggers a new full
+        # backup. If the test failed before this container started, the cause is unknown, so damage is assumed.
         self._failed_test_at = self._status["tested_at"] if self._status["test_failure"] else None
         self._backups: list[Backup] = []
         self._failures = BackupFailures()

@@ -33,13 +33,14 @@ def oom_kills() -> int:
 
 
 def has_own_cpu_share() -> bool:
-    """Whether the container has its own CPU weight. If so, process priorities matter only within the container."""
+    """Whether the container has its own CPU weight. If so, lowering a process's priority does not give other containers more CPU."""
     return (ROOT / ("cpu/cpu.shares" if IS_VERSION_1 else "cpu.weight")).exists()
 
 
 def lower_priority() -> list[str]:
-    """Returns a command prefix that lowers the CPU priority, so that busy sessions cannot delay the memory and lock guards.
+    """Returns a command prefix that lowers the CPU priority, so that busy sessions cannot delay the memory and lock monitors.
 
-    It adds only 9 nice levels, which leaves 10 for running rehearsals at an even lower priority.
+    The prefix adds only 9 of the 19 nice levels, so that trial runs of release commands can have an even lower priority. It is
+    empty if the container has no CPU weight of its own.
     """
     return ["nice", "--adjustment=9"] if has_own_cpu_share() else []

@@ -205,9 +205,9 @@ class PostgresPasswords(TypedDict):
 
 class Instructions(TypedDict):
     # The version of the reporting protocol. Absent until every node runs Temps 0.16 or later. A node that runs 0.15 also omits some
-    # other keys, so the program reads those keys with `get`.
+    # other keys of the instructions, so read those keys with `get`.
     protocol: NotRequired[int]
-    # Whether the program may report its revision. Absent until every node runs Temps 0.17 or later.
+    # Whether this program may include its own revision number in reports. Absent until every node runs Temps 0.17 or later.
     accepts_revision: NotRequired[bool]
 
 

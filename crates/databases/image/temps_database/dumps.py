@@ -1,4 +1,4 @@
-"""Exports dumps."""
+"""Exports the application's database with pg_dump."""
 
 import os
 import subprocess

@@ -54,7 +54,8 @@ pub fn name(text: &str) -> Result<String, String> {
     name.ok_or_else(|| format!("{text:?} is not a DNS name; use a form such as example.com"))
 }
 
-/// Whether a setting of the `command` provider is passed to its program as an environment variable.
+/// Whether a setting of the `command` DNS provider is passed to the user's program as an environment
+/// variable. That is the case if its name has only uppercase letters, digits and underscores.
 #[must_use]
 pub fn is_variable(setting: &str) -> bool {
     setting.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_')

@@ -23,7 +23,7 @@ from .source import Source
 from .state import FOLLOWED, Stage, State, end_writers, erase, load, load_unreleased, mark_released, read_stage
 
 LOCK_FILE = RUN_DIR / "import.lock"
-# The stages that need no cleanup, even if no operation is running.
+# The import stages that need no cleanup. In any other stage, an import that is no longer running has left work to undo or finish.
 AT_REST = (Stage.NONE, Stage.FOLLOWING, Stage.MOVED)
 RETRY_SECONDS = 60
 
@@ -129,7 +129,7 @@ def forget_restored_import() -> None:
 
 
 class Cleaner:
-    """Cleans up after imports in the background. Runs in the main program of each copy."""
+    """Cleans up after imports in the background. Runs in the main process of each PostgreSQL container."""
 
     def __init__(self) -> None:
         self._next_attempt = self._next_release = 0.0
@@ -155,7 +155,8 @@ class Cleaner:
                 settle()
                 self._next_attempt = 0.0
                 if stage is Stage.SWAPPED:
-                    # Create any extension that was added while the import was following its source.
+                    # Create any extension that was enabled for this database while the import was still replicating from its
+                    # source.
                     create_extensions(instructions["extensions"])
 
 

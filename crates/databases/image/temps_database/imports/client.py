@@ -1,4 +1,4 @@
-"""Communicates with the client over an operation's standard streams."""
+"""Communicates with the Temps client that started the import, over this process's stdin, stdout and stderr."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ from ..contract import ImportOptions, PostgresCopy
 from ..node import Json, fetch_instructions
 from ..processes import EXIT_WITH_PARENT, EXPECTED_ERRORS, VOLUME, Failure, background, log
 
-# The client of Temps 0.15 sends this after the dump. If it is missing, the connection broke.
+# The Temps 0.15 client sends these bytes after the dump. If they are missing, the connection broke and the dump is incomplete.
 END_OF_DUMP = b"\0end of the dump\0"
 CHUNK_BYTES = 1 << 20
 PROGRESS_SECONDS = 5
@@ -54,7 +54,7 @@ def read_until_end_mark() -> Iterator[bytes]:
 
 
 def exit_on_disconnect() -> None:
-    """Makes this process exit when stdin is closed. A node without root privileges has no other way to stop the process."""
+    """Makes this process exit when stdin is closed. A Temps node that runs without root privileges has no other way to stop it."""
 
     def watch() -> None:
         while os.read(sys.stdin.fileno(), CHUNK_BYTES):
@@ -65,14 +65,14 @@ def exit_on_disconnect() -> None:
 
 
 def report(text: str, result: Json | None = None) -> None:
-    """Sends a line of progress, or the result."""
+    """Sends a progress message or the final result to the client, as one line of JSON."""
     sys.stdout.write(json.dumps({"text": text, "result": result}) + "\n")
     sys.stdout.flush()
 
 
 @contextlib.contextmanager
 def progress(title: str, detail: Callable[[], str]) -> Iterator[None]:
-    """Reports progress while the block runs, and aborts the import before the disk of any copy fills up."""
+    """Reports progress while the block runs. Aborts the import before the disk of the primary or of a standby fills up."""
     done = threading.Event()
 
     def watch() -> None:
@@ -128,7 +128,7 @@ def list_names(names: list[str]) -> str:
 
 
 def _abort(reason: str) -> NoReturn:
-    """Exits immediately. The copy's main program cleans up."""
+    """Exits immediately, and leaves the cleanup to `Cleaner` in the container's main process."""
     with contextlib.suppress(OSError):
         log(reason)
     os._exit(1)

@@ -30,9 +30,9 @@ SEQUENCES_PER_QUERY = 200
 
 
 def cut_over(state: State, verify_seconds: float) -> Json:
-    """Stops the writes to the source, applies its last changes, and swaps the imported database in.
+    """Blocks writes on the source server, applies its last changes, and replaces the database `app` with the imported database.
 
-    If this fails or is interrupted before the swap, the source accepts writes again and the import keeps following it.
+    If the cutover fails or is interrupted before that replacement, the source accepts writes again and replication continues.
     """
     source = Source(state.source)
     with source.connect() as session:
@@ -93,7 +93,7 @@ def _complete_copy(source: cursor, state: State, tables: list[Table], verify_sec
     replication.pause(state.name)
     names = [table.name for table in tables if table.is_replicated]
     with application(state.name) as copy:
-        # Commit asynchronously, because the swap waits for the standby anyway.
+        # Commit asynchronously, because `staging.swap` later waits for the standby anyway.
         copy.execute("set search_path = pg_catalog; set synchronous_commit = off")
         verified, sequences = _verify(source, copy, names, verify_seconds), _copy_sequences(source, copy)
         row_security.force(copy, state.forced_tables)
@@ -111,7 +111,7 @@ def _copy_sequences(source: cursor, copy: cursor) -> int:
 
 
 def _verify(source: cursor, copy: cursor, tables: list[str], seconds: float) -> int:
-    """Compares row counts between the source and the copy for up to `seconds`. Returns the number of tables compared."""
+    """Compares row counts between the source and the imported database for up to `seconds`. Returns the number of tables compared."""
     deadline = time.monotonic() + seconds
 
     def count(session: cursor, table: str) -> int:

@@ -76,7 +76,7 @@ class Dump:
         self.steps: list[Step] = []
         self.ownership_statements = 0
         self.changes_rows = False
-        # Maps each archive entry that has rows to "SCHEMA TABLE".
+        # Maps each data entry in the archive's table of contents to the table that it fills, as "SCHEMA TABLE".
         self.entries: dict[bytes, str] = {}
         # The tables into which the dump loads rows, each as "SCHEMA TABLE".
         self.filled_tables: set[str] = set()

@@ -1,8 +1,8 @@
-"""Stops the writes to the source, with a trigger on each table.
+"""Blocks writes on the source server during a cutover, with a trigger on each table.
 
-A read-only default is not enough, because clients can override it, and it does not affect open sessions. Triggers also stop
-superusers, can be created by the tables' owner, and do not block reads. They all call one function, so a single statement turns
-them on or off.
+Setting default_transaction_read_only is not enough: clients can override it, and it does not affect open sessions. Triggers block
+even superusers, can be created by the tables' owner, and do not block reads. All the triggers call one function, so a single
+statement turns them on or off.
 """
 
 import time
@@ -58,8 +58,8 @@ class Fence:
             time.sleep(0.02)
             awaited = {transaction for transaction, _ in writers}
             writers = {row for row in query(self._session, WRITERS, oids) if row[0] in awaited}
-        # Run the same statement again only to get a synchronous commit. That commit flushes earlier asynchronous commits to the WAL
-        # on disk.
+        # Redefine the trigger function again, only to cause a synchronous commit. That commit also flushes the application's
+        # earlier asynchronous commits to the WAL on disk.
         self._define(REFUSAL)
 
     def open(self) -> None:

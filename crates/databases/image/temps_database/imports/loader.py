@@ -1,4 +1,4 @@
-"""Runs the steps of a plan, either in the caller's transaction or on several connections."""
+"""Runs the steps of an import plan, either in the caller's transaction or in parallel on several connections."""
 
 import contextlib
 import io
@@ -25,7 +25,7 @@ from .plan import Plan
 from .sessions import application
 from .sql_script import BUFFER_BYTES, Script, Statement
 
-# Keeps transactions small, because each statement takes a few locks that are held until the commit.
+# Maximum number of steps in one transaction. It is small because each statement takes a few locks that are held until the commit.
 STEPS_PER_TRANSACTION = 100
 ARCHIVE_STEPS_PER_JOB = 8
 ORDERS_ROWS = pattern(rb"create (?:or replace )?(?:constraint )?trigger |(?:create (?:unlogged )?|alter )table .*\sreferences ")
@@ -56,7 +56,8 @@ class Loader:
         with progress("Importing in one transaction", self._describe):
             for step in self._plan.steps:
                 for sequence in find_subjects(step.text) if CONSTANT_SETVAL.match(step.text) else ():
-                    # Restart the sequence first. That makes the following setval transactional, so that a rollback undoes it.
+                    # Restart the sequence first, so that a rollback also undoes the following setval. A setval alone is not
+                    # transactional.
                     try_step(self._session, Step(Kind.OTHER, f"alter sequence {quote(*sequence.name)} restart".encode()))
                 self._run(self._session, step)
             # Run deferred checks now, because a table with pending checks cannot be altered.
@@ -83,8 +84,8 @@ class Loader:
                         self._execute(session, step.line, step.text)
                     self._done += len(batch)
                 elif kind is Kind.ARCHIVE:
-                    # Split the entries into only a few steps, because each step starts a pg_restore that reads the archive's whole
-                    # table of contents.
+                    # Group the archive's data entries into only a few steps, because each step starts a pg_restore that reads the
+                    # archive's whole table of contents.
                     entries, count = batch[0].entries, ARCHIVE_STEPS_PER_JOB * jobs if jobs > 1 else 1
                     batch = [Step(kind, b"", entries=entries[start::count]) for start in range(min(count, len(entries)))]
                     self._total += len(batch) - 1
@@ -219,12 +220,15 @@ class Loader:
 
 
 def _claim_empty_table(transaction: cursor, name: bytes) -> bool:
-    """Truncates an empty table, as COPY FREEZE requires. Returns False for a table that has rows or belongs to an extension."""
+    """Truncates a table if it is empty, because COPY FREEZE requires a truncation in the same transaction. Returns whether it did.
+
+    Skips tables that have rows or triggers, and tables that `app` does not own, such as those of an extension.
+    """
     is_empty = (
         b"select from pg_class where oid = E'%s'::regclass and relkind = 'r' and pg_has_role(relowner, 'usage')"
         b" and not relhastriggers and pg_relation_size(oid) = 0"
     ) % name.replace(b"\\", b"\\\\").replace(b"'", b"''")
-    # Check again after taking the lock, because another worker may be filling the same table.
+    # Check for emptiness both before and after taking the lock, because another worker may be filling the same table.
     for statement in (b"lock table only ", b"truncate only "):
         transaction.execute(is_empty)
         if not transaction.rowcount:

@@ -21,7 +21,7 @@ from .dump import Dump, Kind, Step, summarize
 from .names import find_subjects, pattern, quote
 
 MAX_LISTED = 100
-# Statements that the check skips, because they depend on the rows, interfere with its savepoints, or cannot be rolled back.
+# Statements that the schema check skips. They need the table data, interfere with the check's savepoints, or cannot be rolled back.
 UNCHECKED = pattern(rb"refresh |savepoint |release |rollback |(?:select|with|do) .*\bsetval\b")
 MISSING_OBJECT = re.compile(r'(?:"([^"]+)"|([\w.]+)(?:\(.*\))?) does not exist')
 CONFLICTS = "select from pg_stat_activity where wait_event_type = 'Lock' and %s = any(pid || pg_blocking_pids(pid)) limit 1"
@@ -30,15 +30,14 @@ POLL_SECONDS = 0.125
 
 
 class LockConflict(Failure):
-    """A check was stopped because its locks conflicted with the application's."""
+    """The check of a dump was stopped because its locks conflicted with the application's locks."""
 
 
 @contextlib.contextmanager
 def giving_way(session: cursor) -> Iterator[None]:
-    """Terminates the session if its lock conflicts last for MAX_CONFLICT_SECONDS.
+    """Terminates the session once it has spent a total of MAX_CONFLICT_SECONDS waiting for locks or blocking other sessions.
 
-    A conflict is either waiting for a lock or blocking another session. A lock timeout is not enough, because it would not release
-    the locks that the session already holds.
+    A lock timeout is not enough, because it would not release the locks that the session already holds.
     """
     pid, done = session.connection.info.backend_pid, threading.Event()
 
@@ -76,7 +75,7 @@ def refuse(obstacles: list[str]) -> None:
 
 
 def try_step(session: cursor, step: Step) -> psycopg2.Error | None:
-    """Runs a step without its rows, and returns any error. A failure does not abort an open transaction."""
+    """Runs a step, and returns its error, if any. A COPY is run with no rows. A failure does not abort an open transaction."""
     is_nested = session.connection.info.transaction_status == psycopg2.extensions.TRANSACTION_STATUS_INTRANS
     if is_nested:
         session.execute("savepoint temps_step")

@@ -6,8 +6,8 @@ from .client import list_names
 from .names import NAME, Name, Subject, parse_name
 
 SUPABASE_SCHEMAS = ("graphql", "graphql_public", "pgbouncer", "realtime", "_realtime", "supabase_functions")
-# Extensions that providers and images install by default, with their schemas. An import leaves them out, and reports an obstacle if
-# one of the application's objects depends on them.
+# Extensions that hosting providers and container images install by default, each with the schemas that it creates. An import leaves
+# these extensions out, and reports an error if one of the application's objects depends on them.
 EXTENSIONS: dict[str, tuple[str, ...]] = {
     "pg_cron": ("cron",),
     "pg_graphql": SUPABASE_SCHEMAS,
@@ -51,12 +51,13 @@ class Omissions:
         self._dependents: set[Subject] = set()
 
     def covers(self, subjects: list[Subject]) -> bool:
-        """Returns whether a statement about these objects is left out, and records why."""
+        """Returns whether the import leaves out a statement about these objects. Also records the reason, for `describe`."""
         is_covered = any([self._covers(subject) for subject in subjects])
         if is_covered and subjects[0].kind == "event trigger" and subjects[0] not in self._on_request:
             self._of_provider.add(subjects[0])
         if is_covered:
-            # Remember skipped indexes, so that their COMMENT statements are skipped too. COMMENT ON INDEX does not name the table.
+            # Remember the indexes of skipped tables, so that their COMMENT statements are skipped too. COMMENT ON INDEX does not
+            # name the table, so it cannot be recognized otherwise.
             self._dependents.update(subjects[2:])
         return is_covered
 

@@ -32,7 +32,7 @@ def import_file(options: ImportOptions, chunks: Iterator[bytes]) -> None:
         def check_early(part: Path) -> None:
             nonlocal plan
             if plan is None and is_archive(part):
-                # Ignore failures, which are expected until the whole schema has arrived.
+                # Ignore failures to parse the partial upload, because they are expected until the whole schema has arrived.
                 with contextlib.suppress(Failure):
                     plan = target.plan(Dump(part))
                 refuse(target.check(plan) if plan else [])

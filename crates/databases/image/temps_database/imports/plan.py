@@ -9,8 +9,8 @@ from .omissions import Omissions
 
 CONNECT = pattern(rb"\\c(?:onnect)? (?:-reuse-previous=on )?(.+?);?\Z")
 UNSUPPORTED = pattern(rb"\\|(?:rollback|abort)\b(?!.*\bto\b)|prepare transaction ")
-# Matches statements about server-wide objects, as written by pg_dumpall and pg_dump --create, and replication statements that need
-# a superuser.
+# Matches statements that an import cannot run. These are statements about server-wide objects (from pg_dumpall or pg_dump
+# --create), and replication statements that need a superuser.
 SERVER_OBJECT = pattern(
     rb"(?:create|drop) (?:database|tablespace|role|user(?! mapping)|subscription) "
     rb"|create publication NAME for (?:all tables|tables in)|alter publication NAME add tables in"
@@ -63,7 +63,7 @@ class Plan:
             and (bool(self.extensions) or any(PG_DUMP_HEADER.match(step.text) for step in self.steps))
         )
         if self.is_divisible:
-            # Force row-level security last, so that policies do not filter the rows of a materialized view.
+            # Run FORCE ROW LEVEL SECURITY statements last, so that policies do not hide rows while a materialized view is filled.
             self.steps.sort(key=lambda step: bool(FORCE.match(step.text)))
         self.obstacles += [
             f"--skip {name} matches nothing\nname a table with its schema, and put a name with capitals in double quotes"
@@ -135,9 +135,10 @@ class Plan:
         return steps
 
     def _keeps_privilege(self, step: Step) -> bool:
-        """Whether to keep a GRANT or REVOKE statement.
+        """Whether the import should run a GRANT or REVOKE statement.
 
-        Roles that appear in row-level security policies must keep their privileges, and PUBLIC must not gain any.
+        The aim is that roles named in row-level security policies keep their privileges, and that PUBLIC gains no privilege that it
+        lacked on the source server.
         """
         match = GRANTEE.match(step.text) if self.roles or step.text in self._revokes else None
         is_kept = bool(match and parse_name(match[1])[0] in ("public", *self.roles))
@@ -172,7 +173,8 @@ def _find_extensions(steps: list[Step]) -> dict[str, str]:
 def _find_lasting_revokes(steps: list[Step]) -> set[bytes]:
     """Returns the REVOKE ... FROM PUBLIC statements that are not followed by a GRANT to PUBLIC on the same object.
 
-    The other revokes are not real restrictions: pg_dump revokes a default privilege before it grants a wider one.
+    A REVOKE that is followed by such a GRANT is not a real restriction: pg_dump revokes a default privilege before it grants a
+    wider one.
     """
     revokes: dict[bytes, list[bytes]] = {}
     for match in filter(None, (PUBLIC_PRIVILEGE.match(step.text) for step in steps)):

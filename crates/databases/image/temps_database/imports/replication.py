@@ -22,15 +22,18 @@ STOP_SECONDS = 10
 WORKER_SECONDS = 8
 SUBSCRIBED_DATABASE = "select datname from pg_subscription join pg_database d on d.oid = subdbid where subname = %s"
 WORKER = "select pid from pg_stat_subscription where subname = %s and pid is not null"
-# Longer replication timeouts for use while an import follows its source. PostgreSQL uses the same settings for standbys and
-# subscriptions. With the short values meant for standbys, the subscription would disconnect while the source decodes a large
-# transaction.
+# Longer replication timeouts, used while an import replicates from its source server. PostgreSQL uses the same settings for
+# standbys and subscriptions. With the short values meant for standbys, the subscription would disconnect while the source decodes a
+# large transaction.
 SUBSCRIBER_TIMEOUTS = {"wal_receiver_timeout": "90s", "wal_retrieve_retry_interval": "2s"}
 
 
 @contextlib.contextmanager
 def publish(source: Source, state: State) -> Iterator[str]:
-    """Creates the publication and the slot. Yields a snapshot of the source at exactly the point where the slot's changes begin."""
+    """Creates the publication and the replication slot on the source server.
+
+    Yields the name of a snapshot that shows the source at exactly the point from which the slot streams changes.
+    """
     state.source, state.forced_promotions = source.parameters, fetch_instructions(PostgresCopy)["forced_promotions"]
     state.save(Stage.LOADING)
     with source.connect() as session:
@@ -67,8 +70,8 @@ def subscribe(state: State) -> None:
         state.forced_tables = row_security.find_forced(session)
     with unlogged_superuser(name) as session:
         session.execute(f"create role {name} login in role {APP}, pg_create_subscription; set role {name}")
-        # Apply changes with synchronous commits, so that they reach our standby before we confirm them. The source discards
-        # confirmed changes.
+        # Apply changes with synchronous commits, so that they reach this database's standby before they are confirmed to the
+        # source. The source discards confirmed changes, so a failover could otherwise lose them.
         options = "create_slot = false, copy_data = false, enabled = false, synchronous_commit = on"
         session.execute(
             f"create subscription {name} connection %s publication {name} with ({options})", [Source(state.source).dsn()]
@@ -97,8 +100,8 @@ def unsubscribe(name: str) -> None:
                 subscriber.execute(f"alter subscription {name} disable")
                 subscriber.execute(f"alter subscription {name} set (slot_name = none)")
                 subscriber.execute(f"drop subscription {name}")
-        # Leave the role in place if the application has granted it a privilege, which prevents the drop. The role has no password,
-        # so it is harmless.
+        # Leave the subscription's owner role in place if it cannot be dropped because the application has granted it a privilege.
+        # The role has no password, so it is harmless.
         with contextlib.suppress(errors.DependentObjectsStillExist):
             session.execute(f"drop role if exists {name}")
 
@@ -123,7 +126,8 @@ def find_problems(state: State) -> list[str]:
         return [
             "`temps databases promote` may have lost changes that the source has discarded\nabandon the import, and begin again"
         ]
-    # Check that the same worker keeps running. Finding one is not enough, because a failing worker is restarted.
+    # Check that the same replication worker is still running after a pause. Finding a worker once is not enough, because PostgreSQL
+    # keeps restarting a worker that fails.
     deadline = time.monotonic() + WORKER_SECONDS
     with unlogged_superuser() as session:
         while time.monotonic() < deadline:

@@ -37,7 +37,10 @@ a client older than Temps 0.16 lacks this flag, and must be upgraded first"""
 
 
 class RowSecurity:
-    """Applies the --row-security choice to imported tables. Create it before the import, so it can tell new tables from old."""
+    """Applies the --row-security option to imported tables.
+
+    Create this object before the import starts, because it records which tables already exist.
+    """
 
     def __init__(self, session: cursor, choice: str | None) -> None:
         self._session, self._choice = session, choice
@@ -46,9 +49,10 @@ class RowSecurity:
         self._suspended: set[int] = set()
 
     def admit_rows(self, plan: Plan) -> None:
-        """Lets the dump load rows into existing tables by suspending their policies. `apply` restores them in the same transaction.
+        """Suspends the policies of existing tables, so that the dump can load rows into them. Only pg_dump output gets this
+        treatment, because any other script may rely on the policies.
 
-        Does this only for the output of pg_dump, because any other script may rely on the policies.
+        `apply` restores the policies in the same transaction.
         """
         if plan.is_divisible:
             self._suspended = set(query_column(self._session, FORCED_AMONG, list(plan.dump.filled_tables)))

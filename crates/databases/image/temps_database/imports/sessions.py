@@ -10,11 +10,12 @@ from ..node import fetch_instructions
 from ..postgres import APP, LOCK_TIMEOUT, open_session, superuser
 from ..tuning import SUPERUSER_SETTINGS
 
-# `client_connection_check_interval` cancels the running statement if the import is interrupted. `createrole_self_grant` keeps `app`
-# from inheriting from the roles that it creates, so that those roles' policies do not apply to `app`.
+# `client_connection_check_interval` cancels the running statement if the import is interrupted. `createrole_self_grant=set` keeps
+# `app` from inheriting the privileges of roles that it creates, so that their row-level security policies do not apply to `app`.
 OPTIONS = "-c client_connection_check_interval=1s -c createrole_self_grant=set"
 TIMEOUTS = ("statement", "lock", "transaction", "idle_session", "idle_in_transaction_session")
-# Repeats SUPERUSER_SETTINGS, because they are not set on the superuser's role until `prepare_catalogs` has run.
+# Settings that keep a superuser session's statements out of the logs. They include SUPERUSER_SETTINGS, because the superuser's role
+# does not have those settings until `prepare_catalogs` has run.
 UNLOGGED_SETTINGS = SUPERUSER_SETTINGS | {"lock_timeout": LOCK_TIMEOUT, "log_min_error_statement": "panic", "log_min_messages": "panic"}
 
 
@@ -27,7 +28,7 @@ def application(database: str, *settings: str) -> contextlib.AbstractContextMana
 
 @contextlib.contextmanager
 def unlogged_superuser(database: str = "postgres") -> Iterator[cursor]:
-    """Opens a session whose statements, which may contain a password, appear in no log or statistics."""
+    """Opens a superuser session for statements that may contain a password. They appear neither in logs nor in statistics."""
     with superuser(database) as session:
         session.execute("; ".join(f"set {name} = '{value}'" for name, value in UNLOGGED_SETTINGS.items()))
         yield session

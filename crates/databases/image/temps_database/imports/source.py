@@ -1,4 +1,4 @@
-"""The server from which a database is copied."""
+"""Connects to and dumps the source: the PostgreSQL server from which a database is imported."""
 
 import contextlib
 import re
@@ -46,7 +46,8 @@ DEFAULTS = {
     "tcp_user_timeout": "30000",
 }
 NO_TIMEOUTS = "set statement_timeout = 0; set idle_in_transaction_session_timeout = 0"
-# The lock timeout is short, because a statement that waits for a lock also blocks the source's application.
+# Session settings on the source server. The lock timeout is short, because a statement that waits for a lock also blocks the
+# queries of the application that still uses that server.
 SETTINGS = f"""{NO_TIMEOUTS}; set lock_timeout = '2s'; set search_path = pg_catalog; set row_security = off;
     set default_transaction_read_only = off; set default_transaction_isolation = 'read committed'; set synchronous_commit = on"""
 
@@ -119,7 +120,8 @@ class Source:
         with self.connect() as session:
             schemas = find_provider_schemas(query_column(session, "select extname from pg_extension"))
         skipped = [parse_skipped(text) for text in skip]
-        # Exclude the tables of skipped schemas from pg_dump, because the user may lack the privilege even to lock them.
+        # Make pg_dump exclude the tables of skipped schemas entirely, because the source's login may lack the privilege to lock
+        # them.
         schemas.update(name[0] for name in skipped if len(name) == 1)
         exclusions = [f"--exclude-table={quote(schema)}.*" for schema in schemas]
         exclusions += [f"--exclude-table-data={quote(*name)}" for name in skipped if len(name) == 2]

@@ -57,7 +57,7 @@ class Script:
         """Returns rows that follow a COPY statement, and nothing once they have ended."""
         if not self._is_copying:
             return b""
-        # Read whole lines in bulk, and stop before any line that could be the end marker.
+        # Read whole lines in bulk, and stop before any line that could be `\.`, which ends the COPY data.
         ahead = self._source.peek()
         length = 0 if ahead.startswith(b"\\.") else ahead.find(b"\n\\.") + 1 or ahead.rfind(b"\n") + 1
         rows = self._source.read(length) if length else self._source.readline()

@@ -1,4 +1,4 @@
-"""Manages the staging database. An import fills it in many transactions, then atomically swaps it for the empty `app`."""
+"""Manages the staging database. An import fills it in many transactions, then atomically replaces the empty database `app` with it."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,8 +12,9 @@ from .sessions import application, unlogged_superuser
 from .state import State, mark_swapped
 
 NOT_EMPTY = "the database app is not empty\nimport into a new database, and link the application afterwards"
-# Finds signs that the database is in use: objects owned by a role, and default or schema privileges that Temps did not grant.
-# Extensions that Temps installed do not match, because the superuser owns them and pg_shdepend has no rows for the superuser.
+# Finds signs that the database is in use. These are objects that a role owns, and default privileges or schema privileges that
+# Temps did not grant. Extensions that Temps installed do not match: the superuser owns them, and pg_shdepend has no rows for the
+# superuser.
 OWNED_OBJECTS = """
     select from pg_shdepend join pg_database d on d.oid = dbid
     where datname = %s and case deptype when 'o' then classid <> 'pg_default_acl'::regclass
@@ -54,8 +55,8 @@ def can_replace() -> bool:
 def create(name: str, extensions: list[str], schemas: dict[str, str]) -> None:
     """Creates the staging database with its extensions.
 
-    `app` becomes the owner only after the extensions are installed. As the owner, it could plant a function that an extension's
-    install script would call as the superuser.
+    The role `app` becomes the owner only after the extensions are installed. If it owned the database earlier, it could create a
+    malicious function that an extension's install script would call as the superuser.
     """
     drop(name)
     with unlogged_superuser() as session:
@@ -77,7 +78,10 @@ def drop(name: str) -> None:
 
 
 def swap(state: State) -> None:
-    """Replaces `app` with the staging database, and keeps the settings and privileges of `app`. Closes all connections to both."""
+    """Replaces the database `app` with the staging database, which takes over the old database's settings and privileges.
+
+    Closes all connections to both databases.
+    """
     if not can_replace():
         raise Failure(NOT_EMPTY)
     with unlogged_superuser() as session:
@@ -86,7 +90,8 @@ def swap(state: State) -> None:
         if query(session, OWNED_OBJECTS, f"{state.name}_old"):
             raise Failure(NOT_EMPTY)
         new = _rename(session, state.name, APP)
-        # Move the settings in the catalog, because ALTER DATABASE does not accept the stored form of a list such as search_path.
+        # Move the database's settings by editing pg_db_role_setting directly. ALTER DATABASE cannot be used, because it does not
+        # accept the stored form of a list such as search_path.
         session.execute("delete from pg_db_role_setting where setdatabase = %s", [new])
         session.execute("update pg_db_role_setting set setdatabase = %s where setdatabase = %s", [new, old])
         session.execute(f"revoke all on database {APP} from public")
