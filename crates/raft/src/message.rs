@@ -15,8 +15,8 @@ use crate::types::{SnapshotMeta, TypeConfig, Vote};
 
 /// The message format version that this build writes. Newer versions cannot be read.
 const FORMAT: u8 = 1;
-/// The version number that a node uses if it skips entries. The layout is the same, but the higher number
-/// makes builds that cannot skip entries reject the message.
+/// The message format version that a node writes if it skips any log entries. The layout is that of `FORMAT`.
+/// The higher number makes older builds, which cannot skip entries, reject the message.
 const FORMAT_WITH_SKIPS: u8 = 2;
 
 /// Message kinds. The values are part of the wire format.

@@ -40,8 +40,8 @@ impl Default for Timings {
 /// Controls when the log is compacted into a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotSettings {
-    /// Number of log entries between snapshots. This bounds how many entries a node replays at startup. For a
-    /// large cluster state, the interval is a multiple of this number.
+    /// Number of log entries between snapshots. This bounds how many entries a node replays at startup. When
+    /// the cluster state is large, snapshots are taken less often, at a multiple of this number.
     pub interval: u64,
     /// Number of log entries kept after they are included in a snapshot, so that a briefly offline node can
     /// catch up from the log.

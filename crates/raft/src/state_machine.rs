@@ -38,7 +38,8 @@ impl AppliedState {
     /// Checks that the sender of a message skips the same log entries as this node. See
     /// [`FailedEntries::agree_with`].
     pub(crate) fn agree_on_skips(&self, theirs: &BTreeSet<Index>) -> Result<(), String> {
-        // Handle the usual case without the state's lock, so that heartbeats do not wait for it.
+        // Return early if the lists are equal, as they usually are, so that heartbeats do not wait for the
+        // lock on the cluster state.
         if self.failed_entries.skipped() == *theirs {
             return Ok(());
         }

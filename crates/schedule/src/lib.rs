@@ -104,7 +104,7 @@ impl Schedule {
     }
 }
 
-/// Returns the first due time of a schedule after `time`.
+/// Returns the first time after `time` at which a schedule is due.
 ///
 /// # Errors
 /// See [`Schedule::parse`].

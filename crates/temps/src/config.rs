@@ -316,8 +316,8 @@ fn https_addr(value: Option<&str>, http: SocketAddr) -> Result<Option<SocketAddr
     }
 }
 
-/// Returns the number of edge workers. Accepts up to 256 for compatibility with existing files. Above
-/// [`MAX_WORKERS`], the edge logs a warning and uses that maximum.
+/// Returns the number of edge workers. Accepts values up to 256, so that existing configuration files stay
+/// valid. If the value exceeds [`MAX_WORKERS`], the edge logs a warning and uses that maximum.
 fn resolve_edge_workers(configured: Option<usize>, cores: usize) -> Result<usize> {
     let workers = configured.unwrap_or(cores.min(MAX_WORKERS));
     ensure!((1..=256).contains(&workers), "edge.workers must be from 1 to {MAX_WORKERS}, not {workers}");

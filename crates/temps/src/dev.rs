@@ -96,8 +96,8 @@ pub(crate) fn main(arguments: &DevArguments) -> Result<()> {
     for node in &mut nodes {
         node.stop();
     }
-    // Remove the directory explicitly. Dropping it would fail on the read-only directories of bundles, except
-    // as root.
+    // Remove the directory explicitly. Unless the user is root, dropping `temp_dir` would fail to delete the
+    // read-only directories of unpacked application bundles.
     if temp_dir.is_some()
         && let Err(error) = temps_agent::remove_tree(&root)
     {

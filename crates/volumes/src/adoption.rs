@@ -1,5 +1,6 @@
-//! Adopts a kept volume, which holds the data of a removed container. The environment's volumes move to the
-//! node that has the kept volume, and one of them receives the kept data instead of its own.
+//! Adopts a kept volume, which holds the data of a removed container. An adoption moves the environment's
+//! volumes to the node that has the kept volume. One of the volumes is filled with the kept data instead of
+//! its previous content.
 
 use temps_agent::runtime::docker::{ToolOptions, ToolOutput};
 use temps_core::model::{Adoption, Deletion, Snapshot, TaskStage};
@@ -14,12 +15,13 @@ pub(crate) async fn run_stage(
     session: &mut Option<Restic>,
 ) -> Result<Vec<Snapshot>> {
     if stage.task.stage == TaskStage::Loading {
-        // Close restic's session first. An environment has only one tool container, and `fill_volume` needs
-        // it.
+        // Close the restic session first, because `fill_volume` starts its own helper container, and an
+        // environment can have only one at a time.
         *session = None;
         fill_volume(stage, adoption).await?;
     }
-    // Mark the volume that receives the kept data as removed, so that the move copies only the other volumes.
+    // In a local copy of the volume set, mark the volume that receives the kept data as removed. The move
+    // then copies only the other volumes.
     let mut set = stage.set.clone();
     set.volumes.retain(|volume| volume.name != adoption.name);
     set.deletions.insert((

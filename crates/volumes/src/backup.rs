@@ -31,8 +31,8 @@ pub(crate) async fn run(stage: &Stage<'_>) -> Result<Vec<Snapshot>> {
             );
         }
     };
-    // After a failed backup, free space first. The retention may have been lowered since, or the last cleanup
-    // may not have finished.
+    // If the previous backup failed, free space first. There may be more to delete now, because the user has
+    // shortened the retention or the cleanup after that failure did not finish.
     if stage.set.backup_failures.is_some() {
         let restic = retention::open(stage, Default::default()).await?;
         log_error(Box::pin(retention::free_space(stage, restic)).await.map(drop));
@@ -58,8 +58,9 @@ async fn back_up(stage: &Stage<'_>, restic: &Restic) -> Result<Vec<Snapshot>> {
     if backups.first().is_none_or(|listed| listed.original != snapshot.id) {
         return Err("the new backup was not kept: the repository has backups from the future; check the nodes' clocks".to_owned());
     }
-    // Update the repository's password after a backup too. A password rotation misses repositories that are
-    // created during the rotation, and those in a destination that is temporarily removed.
+    // Also apply the current password to the repository after each backup, in case a password rotation missed
+    // it. A rotation misses repositories that are created while it runs, and those in a temporarily removed
+    // destination.
     let key_update = async { StoredKeys::new(stage.node, location::locate(stage).await?).update().await };
     if let Err(error) = key_update.await {
         warn!(

@@ -1,5 +1,5 @@
-//! Serves one repository in a bucket by restic's REST protocol. The objects have the layout of restic's S3 backend, so
-//! restic can also open them directly.
+//! Serves one repository from a bucket over restic's REST protocol. The objects have the layout of restic's
+//! S3 backend, so restic can also open them directly.
 
 use std::io;
 use std::path::PathBuf;
@@ -62,8 +62,8 @@ impl BucketRepository {
                 match self.spool(body).await {
                     Ok(content) => client.put(&key(file), content).await?.into_response(),
                     Err(error) => {
-                        // Return 507 for a full disk, so that the relay fails the task. Return 502 for other
-                        // errors, so that restic retries.
+                        // Return 507 for a full disk, so that the relay fails the volume task. Return 502 for
+                        // other errors, so that restic retries.
                         let is_full = error.kind() == io::ErrorKind::StorageFull;
                         let status =
                             if is_full { StatusCode::INSUFFICIENT_STORAGE } else { StatusCode::BAD_GATEWAY };

@@ -19,10 +19,11 @@ use crate::{VolumeEngine, VolumeNode, kept, location, scans};
 const INTERVAL: Duration = Duration::from_secs(2);
 const MIN_MEASURE_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_MEASURE_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
-/// Limits the share of time spent measuring volumes: 200 means at most 0.5 %.
+/// The pause between volume measurements, as a multiple of how long the last one took. With 200, measuring
+/// takes about 0.5 % of the time.
 const MEASURE_TIME_RATIO: u32 = 200;
 
-/// The size of each volume in bytes, keyed by its name in the engine.
+/// The size of each volume in bytes, keyed by its name in the container engine.
 pub(crate) type Sizes = BTreeMap<String, u64>;
 pub(crate) type Result = std::result::Result<(), Box<dyn Error + Send + Sync>>;
 
@@ -77,8 +78,8 @@ async fn resume_leftovers(node: &VolumeNode, engine: &VolumeEngine) {
 /// the measurement began.
 async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<(Millis, Sizes)>) {
     engine.images.wait_until_repaired().await;
-    // Avoid rereading the records of kept volumes. Once every record has a size, `measured_revision` stores
-    // their revision, and they are read again only after it changes.
+    // Cache the result of checking whether a kept volume still lacks a size, to avoid rereading the records
+    // from disk. `measured_revision` is the last revision of the records in which none lacked a size.
     let records = engine.runtime.kept_records();
     let mut measured_revision = None;
     let mut has_volumes = |state: &ClusterState| {
@@ -157,7 +158,7 @@ async fn report_old_volumes(node: &VolumeNode, state: &ClusterState) -> Result {
 }
 
 fn is_recorded(set: &VolumeSet, found: &BTreeMap<String, Option<u64>>) -> bool {
-    // Ignore changes of up to 5 %, so that a growing volume does not fill the log with reports.
+    // Ignore size changes of up to 5 %, so that a growing volume does not fill the Raft log with reports.
     let is_similar = |old: Option<u64>, new: u64| old.is_some_and(|old| old.abs_diff(new) <= old / 20);
     let has_record = |(name, bytes): (&String, &Option<u64>)| {
         set.current()

@@ -11,8 +11,8 @@ use crate::stages::Stage;
 
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// Ensures that the engine has restic's image, and returns its ID. A restore tries the destination before a
-/// registry.
+/// Ensures that the container engine has restic's image, and returns its ID. A restore task tries to load a
+/// missing image from the backup destination before it pulls from a registry.
 pub(crate) async fn ensure(stage: &Stage<'_>) -> Result<String> {
     let images = &stage.engine.images;
     let reference = &stage.engine.restic_image;

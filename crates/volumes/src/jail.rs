@@ -15,8 +15,8 @@ pub(crate) fn random_dir() -> String {
     format!("/{}", hex::encode(rand::random::<[u8; 16]>()))
 }
 
-/// Returns a command that installs restic in `dir`. It prints the command that runs restic in the jail, one
-/// word per line.
+/// Returns a shell command that installs restic in `dir`, inside the jail. The shell command prints the
+/// command line for running the jailed restic, one argument per line.
 pub(crate) fn setup_command(dir: &str) -> [&str; 6] {
     ["sh", "-c", include_str!("jail.sh"), "sh", ROOT, dir]
 }

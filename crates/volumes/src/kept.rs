@@ -15,8 +15,8 @@ use tracing::{debug, info};
 use crate::housekeeping::{Result, Sizes};
 use crate::{VolumeEngine, VolumeNode};
 
-/// How long a volume must exceed the disk budget before it is deleted. The delay prevents data loss when a
-/// build or a preview fills the disk only briefly.
+/// Grace period before an over-budget kept volume is deleted, so that no data is lost when a build or a
+/// preview fills the disk only briefly. It applies only to the volumes in [`budget::principal_copies`].
 const EVICTION_DELAY: Duration = Duration::from_secs(15 * 60);
 
 /// Interval for polling the inputs that have no change notification: the time, the free space, and the
@@ -32,12 +32,13 @@ pub(crate) struct KeptVolumes {
     last_update: Option<(Instant, Inputs)>,
 }
 
-/// The in-memory inputs of an update. If they are unchanged, the update waits for the next periodic check.
+/// The in-memory values that affect an update of the kept volumes. While they are unchanged, an update runs
+/// only every `CHECK_INTERVAL`.
 #[derive(PartialEq)]
 struct Inputs {
     records_revision: u64,
     accepts_reports: bool,
-    /// The volumes that the cluster lists, and whether each still has its environment.
+    /// This node's kept volumes in the cluster state, each with whether its environment still exists.
     listed: Vec<(KeptVolume, bool)>,
     /// When the sizes were last measured. `None` if every kept volume already has a size.
     measured_at: Option<Millis>,
@@ -94,7 +95,8 @@ async fn update(
         return Ok(());
     }
     let existing_names = engine.runtime.volume_names().await?;
-    // Catch up with the log first. After a start, the server's state and cluster clock may be behind.
+    // Catch up with the Raft log first, because expiry depends on the cluster state and the cluster clock.
+    // Both may be out of date just after the server has started.
     node.ledger.barrier().await?;
     let state = node.ledger.state();
     for record in &mut records {
@@ -165,15 +167,15 @@ async fn report(node: &VolumeNode, records: Vec<KeptData>) -> Result {
     Ok(())
 }
 
-/// Returns the kept volumes that the cluster lists for this node, keyed by their names in the engine.
+/// Returns this node's kept volumes in the cluster state, keyed by their names in the container engine.
 fn listed<'a>(node: &VolumeNode, state: &'a ClusterState) -> BTreeMap<&'a str, &'a KeptVolume> {
     container_data::kept_on(state, node.ledger.node())
         .map(|kept| (kept.data.engine_name.as_str(), kept))
         .collect()
 }
 
-/// Returns the record's environment if it still exists. Checks the release too, because a later environment
-/// can have the same name.
+/// Returns the ID of the record's environment if it still exists. Also checks that the record's release
+/// belongs to that environment, because a newer environment may have reused the name.
 fn find_environment(state: &ClusterState, record: &KeptData) -> Option<EnvironmentId> {
     let id = state.environment(&record.project, &record.environment)?.id;
     (state.releases.get(&record.release)?.environment == id).then_some(id)

@@ -9,7 +9,8 @@ mod temporary;
 pub(crate) use stored::StoredKeys;
 pub(crate) use temporary::TemporaryKey;
 
-/// An error consists of the HTTP status to send to restic and a message for users.
+/// The result of a key operation. An error consists of the HTTP status to send to restic and a message for
+/// users.
 type KeyResult<T = ()> = Result<T, (http::StatusCode, String)>;
 
 /// Maximum size of a key file, and of the list of a repository's keys. A key file usually has about 450 bytes.

@@ -17,7 +17,7 @@ use crate::peer::{self, PEER_PREFIX};
 use crate::stages::Stage;
 use crate::{Result, VolumeNode, repository};
 
-/// The directory of a node's repositories, in its data directory.
+/// The subdirectory of a node's data directory that contains its backup repositories.
 const BACKUPS_DIR: &str = "volume-backups";
 
 #[derive(Clone)]
@@ -56,7 +56,7 @@ pub(crate) fn backups_dir(data_dir: &Path, set: &VolumeSet) -> PathBuf {
     data_dir.join(BACKUPS_DIR).join(repository_name(set))
 }
 
-/// Returns the directory of the cluster's repositories in a destination.
+/// Returns the directory of the cluster's repositories, relative to a backup destination.
 fn cluster_dir(node: &VolumeNode) -> String {
     format!("volumes/{}", node.cluster)
 }
@@ -82,7 +82,7 @@ pub(crate) fn node_dir(data_dir: &Path, set: &VolumeSet, task: &VolumeTask) -> P
     }
 }
 
-/// Returns the repository of a task.
+/// Returns the location of the repository that the stage's volume task uses.
 pub(crate) async fn locate(stage: &Stage<'_>) -> Result<Location> {
     let Stage { node, state, set, task, .. } = *stage;
     let name = match &task.place {
@@ -126,8 +126,8 @@ pub(crate) async fn list(node: &VolumeNode, place: &BackupPlace) -> Result<Vec<(
         BackupPlace::Node(_) => (node.data_dir.join(BACKUPS_DIR), true),
         BackupPlace::Destination(name) => match find_target(&state, name)? {
             BackupTarget::Directory { path } => {
-                // Treat a missing destination as an error. It may be an unmounted share with repositories
-                // that are no longer in the state.
+                // Treat a missing destination directory as an error rather than as empty. It may be an
+                // unmounted network share, with repositories that the cluster state no longer lists.
                 let is_present = tokio::fs::metadata(path).await.is_ok();
                 (Path::new(path).join(cluster_dir(node)), is_present && !has_backups)
             }

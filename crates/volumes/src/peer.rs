@@ -66,7 +66,8 @@ async fn serve_peer(State(node): State<Arc<VolumeNode>>, request: Request<Body>)
     }
 }
 
-/// Returns the directory of a task's repository, but only if `caller` is the node that works on the task.
+/// Returns the directory of a volume task's repository on this node. Returns `None` unless `caller` is the
+/// node that is running the task.
 fn repository_for(
     node: &VolumeNode,
     state: &ClusterState,

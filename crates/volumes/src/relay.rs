@@ -49,9 +49,9 @@ pub(crate) enum Mode {
     /// Confirms an upload at once, and leaves its verification for later, so that the application is paused
     /// only briefly. See [`Relay::take_unread_files`].
     ReadLater,
-    /// Discards changes to locks and to the index, so that deleting works on full storage. Normally restic
-    /// writes a lock and a new index before it deletes anything. The stored index still lists the deleted
-    /// packs until `prune` runs in another mode.
+    /// Discards changes to locks and to the index, so that deleting works on full storage. Without this mode,
+    /// restic must write a lock and a new index before it deletes anything. The stored index keeps listing
+    /// the deleted pack files until `prune` runs in another mode.
     DeleteOnly,
 }
 
@@ -98,7 +98,8 @@ impl Relay {
         self.shared.unread_files.send_replace(Vec::new())
     }
 
-    /// Returns why the repository last failed a request. restic prints only the status.
+    /// Returns the reason for the repository's most recent failed request. The relay records it, because
+    /// restic prints only the HTTP status.
     pub(crate) fn last_error(&self) -> Option<String> {
         self.shared.last_error.borrow().clone()
     }
@@ -131,9 +132,9 @@ where
     let service = service_fn(move |request: Request<Incoming>| {
         let (respond, mut request) = (respond.clone(), request.map(Body::new));
         async move {
-            // Read the empty body of the request that creates a repository, because no handler does.
-            // Responding before that would close the connection while restic is still writing, and restic
-            // does not retry this request.
+            // Read the empty body of the request that creates a repository, because no handler reads it.
+            // Responding with the body unread would close the connection while restic is still writing.
+            // restic does not retry this request, so it would fail.
             if request.uri().path() == "/" {
                 to_bytes(std::mem::take(request.body_mut()), 0).await?;
             }

@@ -27,8 +27,8 @@ pub(crate) const REPAIRED_TAG: &str = "repaired";
 const NO_REPOSITORY_CODE: i64 = 10;
 /// restic would try to reach a repository for 15 minutes.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Makes restic wait 15 minutes before it considers a request stuck, because restic sees no progress while
-/// the relay uploads a file to a bucket. That is enough for an uplink of 1 Mbit/s.
+/// Makes restic wait 15 minutes before it considers a request stuck. The timeout is long because restic sees
+/// no progress while the relay uploads a file to a bucket. It is enough for an uplink of 1 Mbit/s.
 const REQUEST_TIMEOUT: &str = "--stuck-request-timeout=15m";
 const MAX_MESSAGE_CHARS: usize = 400;
 const ID_DIGITS: usize = 8;
@@ -44,9 +44,9 @@ pub(crate) struct Restic {
     root: &'static str,
     /// The directory with restic's own files, relative to `root`.
     own_dir: String,
-    /// The command that runs restic in the jail.
+    /// The command line that runs restic in the jail. `None` if no jail is used.
     jailed_program: Option<Vec<String>>,
-    /// The engine's names of the mounted volumes, by their keys in `[volumes]`.
+    /// The mounted volumes: maps each volume's name in `[volumes]` to its name in the container engine.
     volumes: BTreeMap<String, String>,
     place: String,
     /// The snapshot with which this container has filled its volumes.
@@ -93,8 +93,8 @@ impl Restic {
         let location = location::locate(stage).await?;
         let key = TemporaryKey::new(StoredKeys::new(node, location.clone()));
         let password = key.password.clone();
-        // Remove any earlier container first. A command still running there must not reach the new relay,
-        // whose mode may differ.
+        // Remove any earlier restic container first, so that a command still running in it cannot reach the
+        // new relay. The new relay may be in a different mode than that command relies on.
         engine.runtime.remove_tool(set.id).await.map_err(engine_error)?;
         let relay = Relay::start(&shared_dir, location, key, place.clone()).map_err(dir_error)?;
         // A restore needs no jail: no application has mounted its new volumes, so none can add a symbolic link.

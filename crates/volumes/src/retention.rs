@@ -39,7 +39,8 @@ pub(crate) async fn after_success(stage: &Stage<'_>, restic: &Restic) -> Result 
     };
     forget(restic, snapshots.iter().filter(has_copy)).await?;
     restic.run(PROBLEM, &["prune"]).await?;
-    // Report the damage by failing the task, unless this backup is already the retry of a failed one.
+    // Fail the backup task to report the damage. If this backup is the retry of a failed one, let it succeed
+    // instead.
     if stage.set.backup_failures.is_none() && snapshots.iter().any(|listed| has_copy(&listed)) {
         return Err("the backups are damaged: older backups lacked data, and are no longer listed. Check the disk that holds the backups".to_owned());
     }
@@ -49,7 +50,7 @@ pub(crate) async fn after_success(stage: &Stage<'_>, restic: &Restic) -> Result 
 pub(crate) async fn after_failure(stage: &Stage<'_>) -> Result {
     let restic = free_space(stage, open(stage, BTreeMap::new()).await?).await?;
     if restic.run(PROBLEM, &REWRITE_SOME_PACKS).await.is_err() {
-        // Delete the rewritten packs, which may have filled the storage again.
+        // Free space again, because the failed prune may have filled the storage with rewritten pack files.
         free_space(stage, open(stage, BTreeMap::new()).await?).await?;
     }
     Ok(())
@@ -58,9 +59,10 @@ pub(crate) async fn after_failure(stage: &Stage<'_>) -> Result {
 /// Applies the retention policy without taking a new backup. Deletes before it writes anything, so it works
 /// on full storage.
 ///
-/// Takes `restic` by value, so that an error closes its relay and the caller cannot reuse it. After an error,
-/// a restic command may still be running whose new index the relay has discarded. If the relay then left
-/// `DeleteOnly` mode, that command would delete the old index, which is the only one stored.
+/// Takes `restic` by value, so that an error closes its relay and the caller cannot reuse it. Reuse could
+/// destroy the index. After an error, a restic command may still be running, and the relay has discarded the
+/// new index that it wrote. Once the relay left `DeleteOnly` mode, the command would delete the old index,
+/// which is the only one stored.
 pub(crate) async fn free_space(stage: &Stage<'_>, restic: Restic) -> Result<Restic> {
     restic.relay().set_mode(Mode::DeleteOnly);
     delete_unneeded(stage, &restic).await?;
@@ -74,11 +76,11 @@ pub(crate) async fn free_space(stage: &Stage<'_>, restic: Restic) -> Result<Rest
 
 async fn delete_unneeded(stage: &Stage<'_>, restic: &Restic) -> Result {
     forget_unverified(stage, restic).await?;
-    // Prune before expiring backups. Pruning fails if any backup lacks data, so an intact backup never
-    // expires in favor of a damaged one.
+    // Prune before expiring backups, as a check for damage. Pruning fails if any backup lacks data, which
+    // prevents deleting an older intact backup while keeping a newer damaged one.
     restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await?;
-    // Do not expire backups if the log format is too old to record that, because the state would keep listing
-    // the deleted backups.
+    // Do not expire backups if the cluster's log format is too old for `VolumeCommand::Pruned`. Without that
+    // command, the cluster state would keep listing the deleted backups.
     if !stage.state.format().prunes_without_backup() {
         return Ok(());
     }
@@ -98,8 +100,8 @@ pub(crate) async fn open(stage: &Stage<'_>, volumes: BTreeMap<String, String>) -
     Ok(restic)
 }
 
-/// Fails unless this node has a quorum and the task is still current. Without this check, a node could delete
-/// the locks or data of a newer task.
+/// Fails unless this node can reach a quorum and the stage's volume task is still the environment's current
+/// one. Without this check, a node could delete the locks or data of a newer task.
 async fn confirm_task(stage: &Stage<'_>) -> Result {
     let ledger = &stage.node.ledger;
     ledger.barrier().await.map_err(|error| format!("the cluster is not available: {error}"))?;
@@ -114,8 +116,8 @@ async fn forget_unverified(stage: &Stage<'_>, restic: &Restic) -> Result {
     forget(restic, snapshots.iter().filter(|listed| !listed.has_tag(VERIFIED_TAG))).await
 }
 
-/// Forgets the backups that the retention no longer covers. restic counts from the newest backup and not from
-/// today, so nothing expires merely because backups are failing.
+/// Runs `restic forget` on the backups that the retention policy no longer covers. restic measures age from
+/// the newest backup rather than from today, so nothing expires merely because new backups are failing.
 async fn forget_expired(stage: &Stage<'_>, restic: &Restic) -> Result {
     let Retention { last, daily, weekly, monthly } = volumes::rules(stage.state, stage.set).keep;
     let policy = [("last", last), ("daily", daily), ("weekly", weekly), ("monthly", monthly)];

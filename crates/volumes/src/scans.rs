@@ -1,6 +1,7 @@
 //! Reports the files that this node's running instances store outside the paths in `[volumes]`.
 //!
-//! Paths are only ever added to an instance's report, up to a limit, so an application cannot fill the log.
+//! An application cannot flood the Raft log with reports, because each path is reported only once per
+//! instance, and the number of paths is limited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,10 +24,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `MAX_SCAN_INTERVAL`.
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(15);
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Limits the share of time spent on periodic scans: 50 means at most 2 %.
+/// The pause between periodic scans, as a multiple of how long the last one took. With 50, they take at most
+/// 2 % of the time.
 const SCAN_TIME_RATIO: u32 = 50;
-/// If a scan takes longer than this, the container is scanned only once a day, because the engine may lock it
-/// during each scan.
+/// If a scan takes longer than this, the container is scanned only once a day, because the container engine
+/// may lock the container during each scan.
 const SLOW_SCAN: Duration = Duration::from_secs(4);
 const SLOW_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
@@ -61,7 +63,9 @@ pub(crate) async fn report_image_volumes(node: &VolumeNode, engine: &VolumeEngin
     }
 }
 
-/// Scans one instance at a time: when a deployment is about to replace it, and periodically. Never returns.
+/// Scans each instance's writable layer for application data, and reports the paths found. An instance is
+/// scanned periodically, and also when a deployment is about to replace it. Only one scan runs at a time.
+/// Never returns.
 pub(crate) async fn report_layers(node: &VolumeNode, engine: &VolumeEngine) {
     let mut schedules = BTreeMap::new();
     let mut idle_until = Instant::now();

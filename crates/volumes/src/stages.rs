@@ -12,9 +12,9 @@ use crate::restic::{Access, Listed, Restic};
 use crate::{Result, VolumeEngine, VolumeNode, backup, engine_error, passes};
 
 const MINUTE: Millis = 60_000;
-/// Time limits for the stages. A stage that copies data also gets the time that the copy would take at the
-/// slowest acceptable transfer rate. While the application is stopped, a higher rate is required, to limit
-/// the downtime.
+/// Time limits for the stages of a volume task. A stage that copies data gets extra time: the data's size
+/// divided by the slowest acceptable transfer rate. That rate is higher while the application is stopped, to
+/// limit the downtime.
 const MAX_COPYING: Millis = 120 * MINUTE;
 const SLOWEST_BYTES_PER_MS: u64 = 200;
 const MAX_STOPPED: Millis = 5 * MINUTE;
@@ -137,8 +137,8 @@ impl Stage<'_> {
             (TaskStage::LoadingChanges, Some(first)) => {
                 passes::load_changes(restic, &first, &snapshot).await?
             }
-            // Compare all files and delete extra ones. The volumes may hold files from before a restart of this
-            // node, or from a rehearsed recovery.
+            // Compare all files and delete those that are not in the snapshot. The volumes may not be empty:
+            // files can remain from an attempt before this node restarted, or from a rehearsed recovery.
             _ => passes::load(restic, &snapshot, &["--delete"]).await?,
         }
         restic.loaded = Some(snapshot.clone());

@@ -19,7 +19,7 @@ use crate::location::Location;
 use crate::repository::{ListedFile, is_id};
 use crate::restic::{Listed, Restic};
 
-/// Every pack is read back once per period.
+/// Each of restic's pack files is downloaded and verified once in this period.
 const CHECK_PERIOD: Millis = 30 * DAY;
 /// A repository up to this size is verified in full after each backup.
 const SMALL_REPOSITORY_BYTES: u64 = 32 << 20;
@@ -52,8 +52,13 @@ fn select_packs(packs: &[ListedFile], since: Millis, now: Millis) -> Vec<String>
     due.map(|pack| format!("data/{}", pack.name)).collect()
 }
 
-/// Verifies a backup. Checks the repository's structure, and the checksums of the new files that the relay
-/// has not verified yet and of some `old_packs`. Downloads all the data only if those checks fail.
+/// Verifies a backup by checking:
+///
+/// - the checksums of the new files that the relay has not verified yet;
+/// - the checksums of the `old_packs` that are due for a check;
+/// - the repository's structure.
+///
+/// Downloads all the data only if one of these checks fails.
 pub(crate) async fn verify(restic: &Restic, snapshot: &Snapshot, old_packs: &[ListedFile]) -> Result {
     let last_backup = restic.snapshots().await?.into_iter().find(Listed::is_backup);
     let mut files = restic.relay().take_unread_files();
@@ -70,11 +75,12 @@ pub(crate) async fn verify(restic: &Restic, snapshot: &Snapshot, old_packs: &[Li
         warn!(error, "failed to verify a file of a backup; checking the whole repository");
         return check_and_repair(restic).await;
     }
-    // Using the cache is safe, because it was created during this task.
+    // Using restic's cache is safe: it was created during this task, so it cannot be stale.
     if restic.run(PROBLEM, &["check", "--with-cache", "--no-lock"]).await.is_ok() {
         return Ok(());
     }
-    // The check has failed, but perhaps only because of older backups. Read the new one back to find out.
+    // The check has failed, but the damage may affect only older backups. Download the new backup to find out
+    // whether it is intact.
     let read_back = ["dump", "--no-cache", "--no-lock", "--target", "/dev/null", &snapshot.id, "/"];
     let result = restic.run("the backup cannot be read back", &read_back).await;
     if result.is_err() {

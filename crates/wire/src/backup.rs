@@ -188,7 +188,7 @@ impl BackupHeader {
     /// Decrypts a backup, and verifies its origin.
     ///
     /// # Errors
-    /// See [`BackupError`]. A backup of a newer version is no error.
+    /// See [`BackupError`]. A backup from a newer version of Temps is not an error.
     pub fn read(file: &[u8], key: &RecoverySecret) -> Result<Self, BackupError> {
         open(file, key).map(|(header, _)| header)
     }

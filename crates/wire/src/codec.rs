@@ -13,7 +13,7 @@ use temps_core::model::ClusterState;
 /// Maximum nesting depth; our own types stay far below it.
 const MAX_DEPTH: usize = 64;
 
-/// Buffer size in bytes for values in memory. Most log entries fit.
+/// Size of the I/O buffer that `encode` and `decode` use. It is large enough for most log entries.
 const VALUE_BUFFER_BYTES: usize = 768;
 
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,8 @@ temps_core::named_enum! {
     pub enum ErrorCode {
         /// The calling node is no longer a member, and must stop its edge and its instances.
         NodeRemoved = "node_removed",
-        /// The node or the database's image is too old for the operation.
+        /// The database operation is not supported, because the node's version or the database's image is too
+        /// old.
         DatabaseOperationUnsupported = "database_operation_unsupported",
     }
 }

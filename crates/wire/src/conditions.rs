@@ -23,7 +23,7 @@ impl Condition {
 }
 
 /// Returns whether this kind of problem is already visible in the status of an environment or a node. Old
-/// clients derive such problems from that status themselves.
+/// clients derive such problems from that status, so the server omits them from the plain-text lists.
 #[must_use]
 pub fn is_implied_by_status(kind: ProblemKind) -> bool {
     matches!(
@@ -77,8 +77,8 @@ fn of_old_status(status: &StatusResponse) -> Vec<Condition> {
         if node.status() == Some(NodeState::Lost) && (!node.rebooting || node.overdue) {
             list.push(typed(ProblemKind::NodeLost, &name, " is lost"));
         } else if !node.trouble.is_empty() {
-            // Always report `EngineFailing`, because an old node sends only free text. The real cause may be
-            // the engine, the disk or the network.
+            // Classify every node problem as `EngineFailing`, because an old node describes it only in free
+            // text. The real cause may be the container engine, the disk or the network.
             list.push(typed(ProblemKind::EngineFailing, &name, &format!(": {}", node.trouble)));
         } else if node.rebooting {
             list.push(typed(ProblemKind::NodeRebooting, &name, " is rebooting"));

@@ -256,8 +256,8 @@ async fn serve_connection(
     let service_budget = Arc::clone(budget);
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         let budget = Arc::clone(&service_budget);
-        // Lift the limits for anonymous connections as soon as a request has valid credentials. If this
-        // happened after the next request was read, a burst of authenticated requests could exceed those
+        // Lift the limits for anonymous connections as soon as a request has valid credentials. This must
+        // happen before the next request is read, or a burst of authenticated requests could exceed those
         // limits.
         if peer.0.is_none() && !budget.has_client() && (endpoint.has_credentials)(request.headers()) {
             budget.admit_client();

@@ -1,7 +1,8 @@
 //! Enums for the states that API messages carry as strings.
 //!
-//! Each such field has a method of the same name that parses it. Branch on the method, as in `node.status()`, but
-//! display the string: a newer node may send a state that this version does not know.
+//! Each string field that holds a state has a method of the same name that parses it. Use the method in
+//! conditions, as in `node.status()`. Display the original string, because a newer node may send a state that
+//! this version does not know.
 
 use temps_core::backups::exposure::DataKind;
 use temps_core::model::{EnvironmentStatus, EventType, Phase, RunState, TaskKind};
@@ -16,7 +17,7 @@ temps_core::named_enum! {
         Rollback = "rollback",
     }
 
-    /// Whether an environment is meant to run.
+    /// The lifecycle state of an environment, which determines whether it should be running.
     pub enum Standing {
         Open = "open",
         Stopped = "stopped",
@@ -84,7 +85,7 @@ temps_core::named_enum! {
         Removing = "removing",
     }
 
-    /// What one copy of a database is doing.
+    /// The current role or activity of one copy of a managed database, such as its primary or a standby.
     pub enum CopyRole {
         Primary = "primary",
         Synchronous = "synchronous",
@@ -105,7 +106,7 @@ temps_core::named_enum! {
         Lost = "lost",
     }
 
-    /// The state of a volume with the data of a removed container.
+    /// The state of a kept volume, which holds the data of a removed container.
     pub enum KeptState {
         Kept = "kept",
         Adopted = "adopted",
@@ -113,7 +114,7 @@ temps_core::named_enum! {
         Lost = "lost",
     }
 
-    /// What a task does with an environment's volumes.
+    /// The kind of operation that a volume task performs on an environment's volumes.
     pub enum TaskType {
         Backup = "backup",
         Restore = "restore",
@@ -195,7 +196,7 @@ parsed_fields! {
 }
 
 impl proto::DatabaseCopy {
-    /// Whether the copy is the primary or streams from it.
+    /// Returns whether this database copy is the primary, or is replicating from the primary.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         matches!(self.role(), Some(CopyRole::Primary | CopyRole::Synchronous | CopyRole::Standby))

@@ -22,7 +22,7 @@ enum TimerMode {
     /// Start an election in this node's time slot (`turn`). Slots are measured from the last heartbeat or
     /// `voted_at`, whichever is later.
     Campaign { turn: ElectionTurn, voted_at: Instant },
-    /// Start no election before this time, because the votes of the last one may still arrive.
+    /// Start no election before this time, because votes for the previous election may still arrive.
     Pause(Instant),
     /// Defer to openraft's timer.
     Idle,

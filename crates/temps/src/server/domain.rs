@@ -8,8 +8,8 @@ use temps_ledger::Ledger;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Waits until this node has caught up with the log, and warns if the configured domain is not the cluster's.
-/// Never returns.
+/// Waits until this node has caught up with the log. Then warns if the domain in server.toml is neither the
+/// cluster's current domain nor a former one. Never returns.
 pub(super) async fn warn_if_ignored(ledger: Arc<dyn Ledger>, configured: String) {
     while ledger.barrier().await.is_err() {
         tokio::time::sleep(RETRY_DELAY).await;

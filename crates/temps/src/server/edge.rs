@@ -225,9 +225,10 @@ pub(super) async fn monitor(
     }
 }
 
-/// Waits for a report that the edge process has sent, and returns `false` if the link is closed. Ignores
-/// reports with a new index or version, because the link generates those itself when a routing table is
-/// unchanged.
+/// Waits for a report from the edge process itself. Returns `false` if the [`Link`] to the edge is closed.
+///
+/// Ignores reports that change the index or version, because they do not prove that the edge responds: the
+/// `Link` generates such reports on its own when a new routing table equals the previous one.
 async fn next_report(reports: &mut watch::Receiver<EdgeReport>) -> bool {
     let position = |report: &EdgeReport| (report.index, report.version);
     loop {

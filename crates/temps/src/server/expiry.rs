@@ -23,8 +23,8 @@ pub(super) async fn announce(ledger: Arc<dyn Ledger>, identity: Arc<NodeIdentity
 }
 
 fn check(results: &TaskResults, identity: &NodeIdentity, authorities: &Authorities, now: Millis) {
-    // Check only the current CA, because clients verify its validity period. Nodes use the original CA as a
-    // trust anchor, whose expiry date is never checked.
+    // Check only the current CA, because clients reject it once it has expired. The cluster's original CA
+    // needs no check after a rotation: nodes use it as a trust anchor and ignore its expiry date.
     let ca_pem = authorities.current.as_ref().map_or(&identity.ca_pem, |ca| &ca.certificate);
     for (subject, pem, remedy) in [
         ("the node's certificate", &identity.cert_pem, "restart the server to renew it"),

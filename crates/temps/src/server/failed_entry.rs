@@ -32,8 +32,8 @@ pub(super) fn applier(identity: Arc<NodeIdentity>) -> Applier {
     Applier { apply, on_failure: Arc::new(stop) }
 }
 
-/// Sends the notifications on a separate runtime, because all of the server's threads may be waiting for the
-/// state's lock.
+/// Sends the notifications about a failed log entry. Uses a separate Tokio runtime, because all of the
+/// server's threads may be waiting for the lock on the cluster state.
 fn notify(identity: &NodeIdentity, failure: &FailedEntry, state: &ClusterState) -> Result<()> {
     let notification = notification::entry_failed(state, wall_clock(), identity.node, &failure.explanation);
     let (seal, cluster_id) = (Seal::from_identity(identity), identity.ca_fingerprint()?.to_string());

@@ -41,9 +41,10 @@ pub(crate) use runtime::clean_up;
 const NEWER_DATA_EXIT_CODE: u8 = 10;
 /// How long the node's tasks may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an idle thread lives. Keep this short, because the allocator holds megabytes per thread. Idle
-/// threads take turns at periodic tasks, so with a longer timeout the extra threads from a burst of work
-/// would never exit.
+/// How long an idle thread lives. Keep this short, because the allocator holds megabytes per thread.
+///
+/// Periodic tasks run on each idle thread in turn, which restarts that thread's timeout. With a longer
+/// timeout, the extra threads from a burst of work would therefore never exit.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(200);
 
 /// Run a cluster node.

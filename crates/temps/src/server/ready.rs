@@ -24,8 +24,8 @@ pub(super) fn notify_ready() {
     notify("READY=1");
 }
 
-/// Pings the service manager's watchdog. The pings stop if the runtime hangs or the state stays locked, and
-/// the server is then restarted.
+/// Pings the service manager's watchdog. The pings stop if the async runtime hangs or the cluster state stays
+/// locked. The service manager then restarts the server.
 pub(super) async fn feed_watchdog(ledger: impl Ledger) {
     let Some(timeout) = std::env::var("WATCHDOG_USEC").ok().and_then(|text| text.parse().ok()) else {
         return;

@@ -25,11 +25,11 @@ use super::membership::recovery;
 use super::{StartMode, files, preflight, runtime};
 use crate::config::{self, Config};
 
-/// Prints a line of progress.
+/// A callback that prints one line of progress output.
 type Report<'a> = &'a mut dyn FnMut(&str);
 
-/// Restores the node unless an earlier run already has, and starts its server. Returns an admin client for
-/// it.
+/// Restores the node from a backup, and starts its server. Skips the restore if an earlier run completed it.
+/// Returns an API client with admin rights.
 pub(crate) async fn start_node(request: RecoveryRequest, report: Report<'_>) -> Result<Client, Failure> {
     let source = Source::new(&request.source).map_err(Failure::usage)?;
     restore_and_launch(&request, &source, report).await.map_err(|error| Failure::other(format!("{error:#}")))
@@ -126,9 +126,11 @@ async fn check_is_lost(
     Ok(())
 }
 
-/// Checks that this machine has the runtime that the cluster needs, and no containers of the cluster. This
-/// must run before the node starts: a node chooses its runtime only once, and it adopts or removes every
-/// container with its cluster's label.
+/// Checks that this machine would use the runtime that the cluster needs (Docker or local processes), and
+/// that it has none of the cluster's containers.
+///
+/// This must run before the node starts. A node chooses its runtime only once, and it adopts or removes every
+/// container that has its cluster's label.
 async fn check_engine(config: &Config, identity: &NodeIdentity, state: &ClusterState) -> Result<()> {
     let selected = runtime::select(config).await?;
     let images = images::for_recovery(state);

@@ -12,10 +12,11 @@ use poly1305::universal_hash::KeyInit;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-/// The scrypt cost is low, because Temps's passwords have 256 random bits and need no stretching.
+/// The scrypt parameters for key files that Temps writes. The cost is low, because Temps's passwords have 256
+/// random bits and need no stretching.
 const COST: Cost = Cost { n: 128, r: 8, p: 1 };
-/// Maximum scrypt cost accepted in a key file: memory, and number of passes. restic's own key files use at
-/// most 60 MiB, and as many passes as can be computed in half a second.
+/// Limits on the scrypt cost of a key file that Temps reads: its memory use and its number of passes (`p`).
+/// restic's own key files use at most 60 MiB, and as many passes as it can compute in half a second.
 const MAX_MEMORY_BYTES: u128 = 64 << 20;
 const MAX_PASSES: u32 = 64;
 
@@ -48,7 +49,7 @@ struct Cost {
 /// The keys for AES-256, for the MAC's AES-128, and for Poly1305.
 struct PasswordKeys([u8; 64]);
 
-/// Returns the file name for this content in a repository, which is its SHA-256.
+/// Returns the name under which a repository stores a file with this content: the content's SHA-256 in hex.
 pub(super) fn name_of(content: &[u8]) -> String {
     hex::encode(digest(&SHA256, content))
 }

@@ -1,7 +1,7 @@
 //! Manages a repository's key files for the cluster's passwords.
 //!
-//! Each file records the ID of its password. So a cluster can derive that password even if it was recovered
-//! from a backup that predates the rotation.
+//! Each key file records the ID of its password, and the cluster can derive the password for any ID. This
+//! lets a recovered cluster open the repository even if its backup predates the last password rotation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub(crate) struct StoredKeys {
 
 struct OpenedKey {
     name: String,
-    /// The ID of the file's password. `None` if restic, and not Temps, wrote the file.
+    /// The ID of the password that opens the key file. `None` if the file was written by restic rather than
+    /// Temps.
     id: Option<VolumeKeyId>,
     master: MasterKey,
 }

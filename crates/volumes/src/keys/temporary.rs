@@ -1,4 +1,5 @@
-//! The only key that restic's container sees. It has a random password, and exists only in the relay's memory.
+//! A temporary repository key, which is the only key that restic's container sees. It has a random password,
+//! and exists only in the relay's memory.
 
 use axum::body::{Body, to_bytes};
 use axum::response::{IntoResponse, Response};
@@ -22,8 +23,9 @@ impl TemporaryKey {
         Self { password: hex::encode(rand::random::<[u8; 32]>()), stored, file: Mutex::default() }
     }
 
-    /// Handles a request for `keys/NAME`. restic can neither read nor change the stored keys. The only upload
-    /// that is stored comes from `restic init`, and provides the master key of a new repository.
+    /// Handles restic's request for `keys/NAME`. restic can neither read nor change the stored keys. It can
+    /// upload a key only to a repository that has none, as `restic init` does. The master key from that
+    /// upload is then stored under the cluster's password.
     pub(crate) async fn respond(&self, name: &str, request: Request<Body>) -> KeyResult<Response> {
         let (head, body) = request.into_parts();
         let mut file = self.file.lock().await;

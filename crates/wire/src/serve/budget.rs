@@ -1,8 +1,9 @@
 //! Bounds the memory of a connection until its client has presented a node certificate, a token or a session.
 //!
-//! For an anonymous connection, the server reads only a little ahead of its handlers, and serves only a few
-//! requests. HTTP/2's own windows and stream limits cannot do this: they are announced before the first request,
-//! and must be large for uploads. HTTP/1.1 needs neither limit, because it has one request at a time.
+//! For an anonymous connection, the server limits how far it reads ahead of its handlers, and how many
+//! requests it serves. HTTP/2's flow-control windows and stream limits cannot do this: they are announced
+//! before the first request, and must be large for uploads. An HTTP/1.1 connection needs neither limit,
+//! because it carries one request at a time.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -70,7 +71,8 @@ impl ConnectionBudget {
         }
     }
 
-    /// Lifts the limits, because a request had a valid token or session.
+    /// Lifts the limits for anonymous connections. Call this when a request has a valid token or session. If
+    /// there are already too many client connections, closes the connection instead.
     pub fn admit_client(&self) {
         let permit =
             self.client_permit.get_or_init(|| Arc::clone(&self.client_permits).try_acquire_owned().ok());

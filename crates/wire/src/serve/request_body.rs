@@ -22,7 +22,8 @@ use super::ConnectionBudget;
 /// The size of the largest JSON request. Beyond either limit, the connection is closed.
 const MAX_DISCARDED_BYTES: usize = 4 << 20;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the response to an anonymous HTTP/2 request may be held back while its body is discarded.
+/// Maximum time that the response to an anonymous HTTP/2 request waits for the request's body to be read and
+/// discarded.
 pub(super) const MAX_RESPONSE_DELAY: Duration = Duration::from_millis(500);
 
 /// A body whose remainder is read and discarded when it is dropped.

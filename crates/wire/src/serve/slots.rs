@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 
 use super::PeerAddress;
 
-/// If an IP address holds more slots than this, its slots are evicted first. A browser opens up to six
-/// connections.
+/// If any IP address holds more slots than this, eviction starts with the address that holds the most. The
+/// value leaves room for a browser, which opens up to six connections.
 const USUAL_SLOTS_PER_ADDRESS: usize = 8;
 
 #[derive(Debug)]

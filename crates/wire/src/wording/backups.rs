@@ -1,4 +1,5 @@
-//! Formats backup status: how much data a machine failure would lose, and which package a destination has.
+//! Formats backup status: how much data a machine failure would lose, and which Temps installation package is
+//! stored in a backup destination.
 
 use temps_core::text;
 

@@ -21,7 +21,8 @@ pub fn is_postgres(database: &Database) -> bool {
     engine(database) == DatabaseEngine::Postgres
 }
 
-/// Names the database's engine, and says if it is a cache. For example, `Valkey cache`.
+/// Returns the name of the database's engine, followed by `cache` if the database is a cache. For example,
+/// `Valkey cache`.
 #[must_use]
 pub fn kind(database: &Database) -> String {
     format!("{}{}", engine(database).title(), if database.cache { " cache" } else { "" })

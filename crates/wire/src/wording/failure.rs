@@ -7,7 +7,7 @@ use super::failure_log::{FETCHED_LINES, FailedResponse, LogExcerpt};
 use crate::proto::{Deployment, DeploymentDetail, Event, Instance, LogLine, LogsRequest};
 use crate::states::{DeploymentType, InstanceState};
 
-/// Maximum number of the deployment's stored log lines that are shown.
+/// Maximum number of lines to show from the log that was stored with the failed deployment.
 const MAX_LOG_LINES: usize = 20;
 
 /// Everything a user needs to find out why a deployment failed. None of the text is escaped.
@@ -15,10 +15,10 @@ const MAX_LOG_LINES: usize = 20;
 pub struct Failure {
     /// One sentence stating that the deployment did not go live, and naming the release that is live.
     pub text: String,
-    /// Details labelled `Why`, `Instance`, `Exit`, `Check`, `Request`, `Rollback`, `Now` and `Traffic`. Empty values
-    /// are omitted.
+    /// Details labelled `Why`, `Instance`, `Exit`, `Check`, `Request`, `Rollback`, `Now`, `Traffic` and
+    /// `Warning`. Empty values are omitted.
     pub facts: Vec<(&'static str, String)>,
-    /// The lines that explain the reason.
+    /// Further lines that explain why the deployment failed, in addition to the `Why` entry in `facts`.
     pub details: Vec<String>,
     /// Source of the log lines, such as `the failed instance`.
     pub log_source: &'static str,
@@ -36,7 +36,7 @@ pub struct Failure {
     pub stage: Stage,
     /// Suggested commands for further details.
     pub next: Vec<String>,
-    /// The command that tries the deployment again with new variables, and without a build.
+    /// The CLI command that retries the deployment with the current variables, without building again.
     pub retry: Option<String>,
 }
 
@@ -53,8 +53,8 @@ impl Failure {
         let stage = if deployment.build_failed { Stage::Building } else { stage_reached(detail) };
         let summary = deployment_summary(deployment);
         let mut facts = vec![("Why", deployment.reason.clone())];
-        // Omit the instance after a failed smoke test. It was healthy, so its health check and its exit explain
-        // nothing.
+        // Omit the instance's details after a failed smoke test. The instance was healthy, so its health
+        // check and exit status do not explain the failure.
         let is_smoke_test = deployment.has_failed_smoke_test();
         let blames_instance = stage != Stage::Building && !is_smoke_test && deployment.details.is_empty();
         let instance = failed_instance(detail, deployment).filter(|_| blames_instance);
@@ -109,7 +109,8 @@ impl Failure {
         })
     }
 
-    /// Adds the result of `log_request`. It replaces the stored lines only if the log was read in full.
+    /// Adds the log lines that were fetched with `log_request`. They replace the lines stored with the
+    /// deployment only if the log was read in full and is not empty.
     pub fn add_log(&mut self, lines: Result<Vec<LogLine>, String>) {
         let LogExcerpt { response, earlier_errors, last_lines, notice } = match lines {
             Ok(lines) => LogExcerpt::new(&lines),
@@ -195,7 +196,8 @@ pub fn traffic_summary(deployment: &Deployment) -> Option<String> {
     ))
 }
 
-/// Returns notes on a rollback: what it changed besides the code, or why it changed less than expected.
+/// Returns notes on a rollback for the user, such as that it also restored variables, or that the release was
+/// already live.
 pub fn rollback_notes(detail: &DeploymentDetail) -> impl Iterator<Item = &str> {
     let is_note = |event: &&Event| {
         matches!(

@@ -29,7 +29,7 @@ pub fn account_status(person: &Person) -> AccountStatus {
     }
 }
 
-/// Names the tokens that a removed user may still have.
+/// Returns notes that list the API tokens which a removed user may still be able to use.
 #[must_use]
 pub fn remaining_tokens(response: &RemovePersonResponse) -> Vec<String> {
     let names =

@@ -83,8 +83,8 @@ impl Commands for CommandAdapter {
     }
 }
 
-/// Runs a command that mounts an environment's volumes. Stops the command as soon as the cluster needs those
-/// volumes back, even if the client is not reading the output.
+/// Runs a `temps run` command that mounts an environment's volumes. Stops the command as soon as the cluster
+/// needs those volumes back, even if the client is not reading the output.
 async fn run_with_borrowed_volumes(
     commands: &temps_agent::CommandRunner,
     ledger: &dyn Ledger,

@@ -1,4 +1,4 @@
-//! Adapters that expose this node's engine, images, volumes and build logs to the API.
+//! Adapters that expose this node's container engine, images, volumes and build logs to the API.
 
 use std::sync::Arc;
 

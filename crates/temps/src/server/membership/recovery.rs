@@ -48,8 +48,8 @@ pub(crate) fn new_identity(Backup { ca, state, .. }: &Backup) -> Result<NodeIden
     Ok(NodeIdentity::from_join_response(certificate, key_pem, ca.cert_pem.clone(), ca.key_pem.clone())?)
 }
 
-/// Writes the log and the admin token for a cluster whose only node is this one. The caller sets only the
-/// kind of recovery in `recovery`, and this function fills in the other fields.
+/// Writes the Raft log and the admin token of a cluster that is restored from a backup, with this node as its
+/// only member. The caller sets only `is_trial` or `data` in `recovery`; this function fills in the rest.
 pub(crate) fn install_backup(
     config: &Config,
     identity: &NodeIdentity,

@@ -1,4 +1,4 @@
-//! Starts the server of a recovered node so that it outlives the command.
+//! Starts the server of a recovered node in such a way that it keeps running after `temps recover` exits.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -24,7 +24,8 @@ pub(super) enum Launcher {
     Process(Option<PathBuf>),
 }
 
-/// A guard. While it exists, the process runs as the service's user, so that new files belong to that user.
+/// While this guard exists, the process runs as the systemd service's user, so that new files belong to that
+/// user.
 pub(super) struct ServiceUser;
 
 impl Launcher {
@@ -100,8 +101,8 @@ impl Drop for ServiceUser {
     }
 }
 
-/// Returns a local address of the node's API. The advertised address may be unreachable from a machine behind
-/// NAT.
+/// Returns the address at which this machine can reach its own node's API. The advertised address is not
+/// used, because a machine behind NAT may be unable to reach it.
 pub(super) fn local_address(config: &Config) -> SocketAddr {
     match config.listen_addr {
         address if !address.ip().is_unspecified() => address,

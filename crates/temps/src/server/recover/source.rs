@@ -113,7 +113,8 @@ impl Source {
         state.backup_destinations.entry(name).and_modify(|destination| destination.target = given.clone());
     }
 
-    /// Returns this location, followed by the cluster's other destinations that have data and can be read.
+    /// Returns the location given on the command line, followed by the cluster's other backup destinations
+    /// that have data and can be read.
     pub(super) async fn with_other_destinations(
         &self,
         state: &ClusterState,
@@ -134,8 +135,7 @@ impl Source {
     }
 }
 
-/// Looks in `target` for a readable backup of the same cluster that is newer than `chosen`, and returns the
-/// newest.
+/// Returns the newest readable backup of the same cluster in `target`, if it is newer than `chosen`.
 pub(super) async fn later_backup(
     target: &BackupTarget,
     chosen: &BackupHeader,
