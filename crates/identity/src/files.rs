@@ -48,7 +48,7 @@ impl FileMode {
     }
 }
 
-/// Where the new content is written before the rename.
+/// The location of the temporary file, which receives the new content and is then renamed to the target.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum TempFile<'a> {
     /// A hidden file with a random name beside the target, so that writers may run concurrently.
@@ -75,7 +75,7 @@ pub enum Durability {
     Full,
 }
 
-/// The options of an atomic write. The defaults work in any directory that a user may choose.
+/// The options of an atomic write. The defaults suit any directory, including one on a network file system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AtomicWrite<'a> {
     pub mode: FileMode,
@@ -132,7 +132,8 @@ impl AtomicWrite<'_> {
     }
 }
 
-/// Replaces a file that has one writer, and returns once the change is durable.
+/// Atomically replaces the file at `path`, and syncs the change to disk. The caller must be the file's only
+/// writer.
 ///
 /// # Errors
 /// Fails if the file cannot be written; the old file then remains.

@@ -1,8 +1,8 @@
 //! The cluster's recovery key, which the operator keeps. It decrypts backups and proves that a restore was
 //! authorized.
 //!
-//! It is an age key, so the `age` tool can also decrypt backups with it. The cluster stores only the recipient
-//! and the verifying key.
+//! It is an `age` key, so the `age` tool can also decrypt backups with it. The cluster stores only two
+//! derived keys: the recipient, which encrypts backups, and the verifying key, which checks signatures.
 
 use std::fmt;
 use std::str::FromStr;
@@ -62,8 +62,9 @@ impl RecoverySecret {
 
     /// Returns the public key that verifies this key's signatures, in hex.
     ///
-    /// Keep it secret: a backup is accepted as authentic because it contains this value. It cannot be derived
-    /// from the age recipient or from a signature.
+    /// Although it is a public key, keep it secret: anyone who knows it could forge a backup, because a
+    /// backup is accepted as authentic if it contains this value. It cannot be derived from the age recipient
+    /// or from a signature.
     #[must_use]
     pub fn verifying_key(&self) -> String {
         use aws_lc_rs::signature::KeyPair;

@@ -12,8 +12,8 @@ use temps_core::model::Millis;
 
 use crate::seal::Seal;
 
-/// Maximum size of a package. This bounds the memory for a download, including on the leader. Real packages
-/// are less than a quarter of this size.
+/// Maximum size of a Debian package of Temps. It limits the memory that downloading one takes, also on the
+/// leader. Real packages are less than a quarter of this size.
 pub const MAX_PACKAGE_BYTES: usize = 128 << 20;
 
 #[derive(Clone)]
@@ -39,20 +39,22 @@ impl fmt::Debug for RecoveryFiles {
 }
 
 impl RecoveryFiles {
-    /// `verifier` is the verifying key of the cluster's recovery key.
+    /// Creates the naming scheme for a cluster. `verifier` is the verifying key of the cluster's recovery
+    /// key.
     #[must_use]
     pub fn new(seal: Seal, verifier: &str) -> Self {
         Self { seal, verifier: verifier.to_ascii_lowercase() }
     }
 
-    /// Returns the cluster's directory in a destination, with a trailing slash.
+    /// Returns the directory of this cluster's recovery files in a backup destination, with a trailing slash.
     #[must_use]
     pub fn dir(&self) -> String {
         format!("recovery/{}/", hex::encode(&self.seal.derive("the directory for recoveries, format 1")[..6]))
     }
 
-    /// Returns the file name for a package. The MAC also covers the recovery key's verifier, so that
-    /// replacing the recovery key stops an attacker with a stolen CA key from forging names.
+    /// Returns the file name for a package. The MAC depends on both the CA key and the recovery key's
+    /// verifier. An attacker who has stolen the CA key therefore cannot forge names once the recovery key is
+    /// replaced.
     #[must_use]
     pub fn package(&self, PackageName { version, architecture, checksum }: &PackageName) -> String {
         let stem = format!("temps_{version}_{architecture}_{checksum}");

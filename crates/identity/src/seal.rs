@@ -74,8 +74,8 @@ impl Seal {
         secret
     }
 
-    /// Derives a password for the restic repositories that hold volume backups. The result for a given ID
-    /// must never change.
+    /// Derives a password for the restic repositories that hold volume backups. The result for a given `key`
+    /// must never change, or existing backups could no longer be opened.
     #[must_use]
     pub fn volume_password(&self, key: VolumeKeyId) -> String {
         let suffix = if key == 0 { String::new() } else { format!(", key {key}") };

@@ -1,7 +1,7 @@
 //! Tracks which background tasks of this node keep failing, and logs their errors.
 //!
-//! The results are in memory, so a restart clears them. Another task copies [`TaskResults::failures`] into the
-//! cluster state, where each one is a problem.
+//! The results are in memory, so a restart clears them. A separate task copies [`TaskResults::failures`] into
+//! the cluster state, so that users see each failure in the list of problems.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,8 +14,8 @@ use tracing::{info, warn};
 
 use crate::wall_clock;
 
-/// An error counts as persistent after this many consecutive failed rounds, if they span at least
-/// `MIN_DURATION`.
+/// An error counts as persistent after this many consecutive failed rounds (runs of the task), if they span
+/// at least `MIN_DURATION`.
 const MIN_ROUNDS: u32 = 3;
 const MIN_DURATION: Duration = Duration::from_secs(60);
 /// Minimum interval between updates of a failure's reason. Each update adds an entry to the replicated log,
@@ -34,8 +34,8 @@ pub struct TaskResults(Mutex<BTreeMap<String, Streak>>);
 struct Streak {
     failure: FailingTask,
     reason_updated_at: Instant,
-    /// The time of the first counted failure, and the number of failed rounds so far. They are compared with
-    /// `MIN_DURATION` and `MIN_ROUNDS`.
+    /// The time of the first failed round, and the number of failed rounds since then, including the first.
+    /// [`TaskResults::discount_recent_errors`] resets this to `None`.
     counted: Option<(Instant, u32)>,
     is_persistent: bool,
 }
@@ -46,7 +46,8 @@ impl TaskResults {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// Records the result of one round of a task, and returns the value of a successful one.
+    /// Records the result of one round of a background task. Returns the `Ok` value, or `None` if the round
+    /// failed.
     pub fn record<T>(&self, task: &str, result: Result<T, impl Display>) -> Option<T> {
         match &result {
             Ok(_) => self.clear(task),
@@ -64,8 +65,8 @@ impl TaskResults {
         }
     }
 
-    /// Like [`Self::record_final`], but records a warning: nothing is broken yet. Users see only the message.
-    /// `None` clears the warning.
+    /// Like [`Self::record_final`], but records a warning instead of an error. Users see only `message`,
+    /// without the task's name. Passing `None` clears the warning.
     pub fn record_warning(&self, task: &str, message: Option<&str>) {
         let Some(message) = message else { return self.clear(task) };
         self.add_failure(task, message, Instant::now());

@@ -1,4 +1,4 @@
-//! Stores encrypted files in a destination.
+//! Stores encrypted files in a backup destination.
 //!
 //! A file is split into parts of a fixed size. The last part is always shorter, possibly empty, and is
 //! written last, so it marks the file as complete. Each part is an object named by a keyed hash, so that the
@@ -22,7 +22,8 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 
-/// The size of a part. Most image chunks fit into one. It is part of the stored format, and must not change.
+/// The size of each part of a file except the last. Most image chunks fit into one part. This size belongs to
+/// the stored format, and must not change.
 const PART_BYTES: u64 = 1 << 20;
 const MAX_OBJECT_BYTES: usize = 2 << 20;
 /// Timeout for uploading or downloading one part.
@@ -56,7 +57,7 @@ impl EncryptedFiles {
         Self { dir: format!("{}tools/", images.dir), ..images }
     }
 
-    /// Returns the names of the objects of a file with this size.
+    /// Returns the names of the objects that store `file`, one per part. `bytes` is the file's size.
     pub(crate) fn object_names(&self, file: &str, bytes: u64) -> impl Iterator<Item = String> {
         (0..=bytes / PART_BYTES).map(move |part| self.object_name(file, part))
     }
@@ -74,8 +75,8 @@ impl EncryptedFiles {
         with_timeout(self.objects.delete(&key)).await
     }
 
-    /// Fails if the destination is a directory that lacks this cluster's files. It may be an unmounted share,
-    /// and writing the files again could fill the local disk.
+    /// Fails if the destination is a file system path that lacks this cluster's directory. The path may be an
+    /// unmounted network share, and uploading the files again could then fill the local disk.
     pub(crate) async fn check_mounted(&self) -> io::Result<()> {
         let BackupTarget::Directory { path } = self.objects.target() else { return Ok(()) };
         let dir = Path::new(path).join(&self.dir);

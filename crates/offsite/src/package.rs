@@ -1,7 +1,8 @@
 //! A leader task that uploads the Debian package of the running Temps version to each backup destination, so
 //! that a recovery does not have to build Temps.
 //!
-//! The upload works with any log format. Its result is recorded only if the log format supports that.
+//! The upload does not depend on the format version of the replicated log. Its result is recorded in the
+//! cluster state only if that version is new enough.
 
 mod installed;
 #[cfg(test)]
@@ -26,7 +27,8 @@ use tokio::time::Instant;
 use self::upload::{Upload, UploadError};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks of the package's content. Its presence is checked after each backup.
+/// Interval between verifications of the stored package's checksum. After each cluster backup, the task only
+/// checks that the package exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
 
@@ -41,7 +43,7 @@ pub struct PackageSaver {
 
 struct Attempt {
     inputs: Inputs,
-    /// The time of the cluster's backup that preceded the attempt.
+    /// The time at which the destination's latest cluster backup was taken, as of this attempt.
     backup_taken_at: Millis,
     check_at: Instant,
     /// Whether the destination denied an upload that used a write-only access key. Such an upload is not
@@ -66,7 +68,7 @@ impl PackageSaver {
     }
 
     async fn save_if_due(&mut self, name: &str, destination: &BackupDestination, key: &RecoveryKey) {
-        // Skip a destination without a working backup, because that failure is reported separately.
+        // Skip a destination whose cluster backup is missing or failing, because that is reported separately.
         let Some(backup) = destination.last.as_ref().filter(|_| destination.failure.is_none()) else {
             return;
         };

@@ -18,10 +18,11 @@ const MAX_UPLOADS: usize = 4;
 
 pub(crate) struct Pass {
     files: EncryptedFiles,
-    /// The destination's objects and their modification times. Objects that this pass has uploaded have no
-    /// time.
+    /// The modification time of each object in the destination, by object name. The time is `None` for
+    /// objects that this pass has uploaded.
     objects: BTreeMap<Arc<str>, Option<Millis>>,
-    /// The objects of each image that this pass has found complete.
+    /// The names of each image's objects, by image digest. Lists only images that this pass has found
+    /// complete.
     images: BTreeMap<String, Vec<Arc<str>>>,
 }
 
@@ -76,9 +77,9 @@ impl Pass {
         Ok(sent.iter().map(|(_, bytes)| bytes).sum())
     }
 
-    /// Returns the old objects that none of the `kept` images uses. Recent objects are excluded. They may
-    /// belong to an interrupted upload, or to a backup that is newer than the one from which this cluster was
-    /// recovered.
+    /// Returns the objects that no `kept` image uses and that are older than `RETENTION`. A newer object may
+    /// belong to an interrupted upload, or to a backup taken after the one that this cluster was recovered
+    /// from. Returns nothing unless this pass has found every `kept` image complete.
     pub(crate) fn unused_objects<'a>(
         &self,
         kept: impl Iterator<Item = &'a String>,

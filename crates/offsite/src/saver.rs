@@ -25,7 +25,7 @@ use crate::files::EncryptedFiles;
 use crate::pass::Pass;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between the passes that also check the saved images and delete unused chunks.
+/// Interval between full passes, which also check the saved images and delete unused chunks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The delay of the first retry. It doubles with each failure.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -43,11 +43,12 @@ pub struct ImageSources {
 pub struct ImageSaver {
     sources: ImageSources,
     seal: Seal,
-    /// A task for each destination, so that a slow one delays no other.
+    /// The upload task of each destination, by destination name. The tasks are separate so that a slow
+    /// destination does not delay the others.
     tasks: BTreeMap<String, (Location, AbortOnDropHandle<()>)>,
 }
 
-/// A destination's target, and the time at which that target was set.
+/// Where a destination stores its files, and the time at which that location was configured.
 type Location = (BackupTarget, Option<Millis>);
 
 struct DestinationTask {
@@ -236,9 +237,9 @@ impl DestinationTask {
     async fn delete_unused(&self, pass: &Pass) -> io::Result<()> {
         let state = self.sources.ledger.state();
         let Some(own) = self.destination(&state) else { return Ok(()) };
-        // Delete nothing if the destination may hold the only copy of a needed image: no node has the image,
-        // and it is not recorded as saved. The record can be missing because the destination was removed from
-        // the cluster and added again.
+        // Delete nothing if a needed image is on no node and is not recorded as saved. The destination may
+        // still hold the only copy, which would look unused. This happens when a destination is removed from
+        // the cluster and added again, which clears its list of saved images.
         let is_at_risk = |image: &&Artifact| {
             !own.images.saved.contains_key(&image.digest) && holders(&state, image).is_empty()
         };

@@ -1,4 +1,4 @@
-//! A copy of restic's image beside the backups of volumes, so that restoring them needs no registry.
+//! Saves restic's container image next to the volume backups, so that restoring a volume needs no registry.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,13 +14,13 @@ use crate::files::{EncryptedFiles, collect, is_lost, stream_of};
 #[derive(Serialize, Deserialize)]
 struct Index {
     image: ToolImage,
-    /// The name of the file that holds the exported image. It is random, because two nodes may save the image
-    /// at once.
+    /// The name of the file that holds the exported image. The name is random, so that two nodes that save
+    /// the image at once do not overwrite each other's file.
     archive: String,
     bytes: u64,
 }
 
-/// Saves the image, unless the destination already has it.
+/// Saves restic's image to the backup destination, unless the destination already has it.
 ///
 /// # Errors
 /// Fails if the engine or the destination is unavailable or refuses a request.
@@ -52,7 +52,7 @@ pub async fn save(
     Ok(())
 }
 
-/// Loads the saved image into the engine, and returns its ID.
+/// Loads restic's image from the backup destination into the container engine, and returns the image's ID.
 ///
 /// # Errors
 /// Fails if the destination has no image for this machine, or if the engine or the destination fails.

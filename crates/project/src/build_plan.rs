@@ -36,7 +36,7 @@ pub enum BuildPlan {
         /// The detected project type and its generated Dockerfile. `None` if the project has its own
         /// Dockerfile.
         generated: Option<DetectedProject>,
-        /// The project's own Dockerfile with the extra steps from `temps.toml`. `None` if there are none.
+        /// The project's own Dockerfile plus the extra steps from `temps.toml`. `None` without such steps.
         extended: Option<String>,
         /// Names of variables and secrets that are passed to the build if the environment defines them, in
         /// addition to `[build] secrets`.

@@ -6,11 +6,11 @@ use crate::pattern::{find_all, is_match};
 use crate::{Directory, text_file};
 
 const MAX_BYTES: u64 = 1 << 20;
-/// Maximum number of stages that are read. This bounds memory, because each stage may copy an earlier one.
+/// Maximum number of stages to read. It bounds memory, because a stage may clone an earlier stage's settings.
 const MAX_STAGES: usize = 64;
 /// Maximum number of words per instruction, and of paths and variables per stage.
 const MAX_ENTRIES: usize = 500;
-/// Maximum length of a value that is substituted. This keeps nested references from growing exponentially.
+/// Maximum length of an expanded variable's value. It keeps nested variables from growing exponentially.
 const MAX_VALUE_BYTES: usize = 200;
 
 #[derive(Clone, Debug, Default)]
@@ -67,7 +67,7 @@ impl Dockerfile {
             let Some((instruction, arguments)) = line.split_once(char::is_whitespace) else { continue };
             let words = split(&substitute(arguments, [&file.image.variables, &defaults]));
             match instruction.to_ascii_uppercase().as_str() {
-                // Skip Python's `from x import y` in a here-document.
+                // Do not mistake Python's `from x import y` in a here-document for a `FROM` instruction.
                 "FROM" if arguments.contains(" import ") => {}
                 "FROM" if target == Some(&stage_name) || stage_count == MAX_STAGES => break,
                 "FROM" => {

@@ -31,7 +31,7 @@ pub fn apply_detected_settings(detected: &DetectedProject, file: &mut ProjectFil
 }
 
 /// Returns a warning if the user's Dockerfile for a Next.js project uses neither the Server Action key nor
-/// the deployment ID. `dockerfile` is its path, and `text` its content.
+/// the deployment ID. `dockerfile` is the Dockerfile's path, and `text` is its content.
 #[must_use]
 pub fn nextjs_warning(directory: &Directory, dockerfile: &str, text: &str) -> Option<Vec<String>> {
     let dockerfile_dir = directory.join(Path::new(dockerfile).parent()?);

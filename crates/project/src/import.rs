@@ -53,9 +53,9 @@ pub struct ImportResult {
     pub image: Option<String>,
     /// Projects that the application depends on, such as its database.
     pub dependencies: Vec<Dependency>,
-    /// Whether the file defines only backing services, such as a database, and omits the application in the
-    /// same directory. If so, do not save the result as that application's `temps.toml`, unless the user
-    /// chose the main service.
+    /// Whether the imported file defines only backing services, such as a database, and omits the application
+    /// whose code is in the same directory. If so, save the result as that application's `temps.toml` only if
+    /// the user chose the main service.
     pub lacks_application: bool,
 }
 

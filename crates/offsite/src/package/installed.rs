@@ -31,7 +31,8 @@ pub(super) async fn pack(work_dir: &Path) -> Result<Bytes, UploadError> {
     let result = run_script(work_dir).await;
     let _ = tokio::fs::remove_dir_all(work_dir).await;
     let content = result.map_err(|error| UploadError::Failed(format!("cannot make the package: {error}")))?;
-    // Check again, because an upgrade may have replaced some files while they were being packed.
+    // Check `is_packaged` again, because an upgrade may have replaced some files while they were being
+    // packed.
     if is_packaged() { Ok(content.into()) } else { Err(UploadError::NotPackaged) }
 }
 
@@ -49,8 +50,8 @@ async fn run_script(work_dir: &Path) -> std::io::Result<Vec<u8>> {
     tokio::fs::read(work_dir.join("temps.deb")).await
 }
 
-/// Returns whether the running executable is the one that the Debian package installed. After an upgrade, its
-/// path ends in "(deleted)", so this returns `false`.
+/// Returns whether the running executable is the one that the Debian package installed. Returns `false` once
+/// an upgrade has replaced the file, because Linux then appends "(deleted)" to the executable's path.
 fn is_packaged() -> bool {
     std::env::current_exe().is_ok_and(|path| path == Path::new("/usr/bin/temps"))
         && Path::new("/var/lib/dpkg/info/temps.list").exists()

@@ -35,9 +35,9 @@ const MAX_CHUNK_BYTES: usize = 256 << 10;
 const MAX_CHUNKS: usize = (MAX_ARCHIVE_BYTES / MIN_CHUNK_BYTES as u64) as usize;
 /// Base-2 logarithm of the largest zstd window. It limits a decoder's memory to 8 MiB.
 const MAX_WINDOW_LOG: u32 = 23;
-/// Enough bytes for the headers of a bundle's first entry, even with a long name and link target.
+/// Number of bytes to read for the first entry's tar headers. It allows for a long name and symlink target.
 const MAX_FIRST_ENTRY_BYTES: u64 = 64 << 10;
-/// Length of a chunk's hash. Half of a SHA-256 is enough, because the digest of the whole bundle is verified.
+/// Length of a chunk's truncated SHA-256. Verifying the whole bundle's digest catches any collision.
 const HASH_BYTES: usize = 16;
 const INDEX_ENTRY_BYTES: usize = HASH_BYTES + size_of::<u64>();
 const LITERAL: u64 = u64::MAX;
@@ -87,7 +87,8 @@ pub fn encode(
     Ok((bytes <= bundle.metadata()?.len() / 10 * 9).then_some(bytes))
 }
 
-/// Rebuilds and verifies the bundle `expected`. `scratch_file` creates a temporary file for a given number of bytes.
+/// Applies `delta` to `base`, and verifies that the result is the bundle `expected`. `scratch_file` must
+/// create a temporary file with space for the given number of bytes.
 ///
 /// # Errors
 /// Fails if the delta is invalid or gives another bundle, or a file cannot be read or written.
@@ -100,7 +101,7 @@ pub fn apply(
     let mut steps = decompress(delta)?;
     let packed_base_bytes = base.metadata()?.len();
     let base_bytes = add_within_limit(0, read_number(&mut steps)?, archive_limit(packed_base_bytes))?;
-    // Derive the limit from the bytes that were received, because the sender may lie about the expected size.
+    // Base the limit on the actual file sizes, because the sender may lie about the size in `expected`.
     let max_bytes = archive_limit(packed_base_bytes + delta.metadata()?.len());
     let mtime = read_number(&mut steps)?;
     let mut plain_base = scratch_file(base_bytes)?;

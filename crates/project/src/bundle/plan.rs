@@ -41,7 +41,7 @@ impl PackPlan {
         Self { is_build_context: true, required_files, ..Self::default() }
     }
 
-    /// Packs `text` in place of the file at `path`.
+    /// Makes the bundle contain `text` at `path`, instead of the file on disk.
     pub(crate) fn replacing(mut self, path: &str, text: &str) -> Self {
         self.generated_files.push((PathBuf::from(path), text.as_bytes().to_vec()));
         self

@@ -6,7 +6,7 @@ use tar::Header;
 
 const BLOCK_BYTES: u64 = 512;
 
-/// Reads a tar archive as if it had been packed with another mtime. The length never changes.
+/// A reader that sets the mtime of every entry in a tar archive. The archive's length does not change.
 pub(super) struct Retimed<R> {
     archive: R,
     mtime: u64,

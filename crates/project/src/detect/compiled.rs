@@ -158,9 +158,9 @@ pub(super) struct Runtime<'a> {
     pub(super) start: &'a str,
     pub(super) user: u32,
     pub(super) variables: Vec<(&'static str, &'static str)>,
-    /// The variable from which the framework reads its port. `None` if it reads `PORT`.
+    /// The environment variable from which the framework reads its port. `None` if it reads `PORT`.
     pub(super) port_variable: Option<&'static str>,
-    /// The Debian packages to run with, or `None` if the program needs no operating system.
+    /// The Debian packages that the program needs at run time. `None` if it can run in a `scratch` image.
     pub(super) packages: Option<Vec<&'static str>>,
 }
 

@@ -25,8 +25,8 @@ impl<'a> DetectInput<'a> {
         self.file.spec.processes.values().all(|process| !process.command.trim().is_empty())
     }
 
-    /// Returns whether to run the project's own start command even if it starts a development server, as version 0.7
-    /// did.
+    /// Returns whether to run the project's own start command even if it starts a development server. This
+    /// applies only to environments that have the defaults of version 0.7.
     pub(super) fn keeps_dev_server(self) -> bool {
         self.file.legacy_defaults && !self.has_commands() && self.steps().output.is_none()
     }
@@ -67,20 +67,21 @@ impl<'a> DetectInput<'a> {
         range.rsplit_once("||").filter(|_| !self.has_new_defaults()).map_or(range, |(_, last)| last.trim())
     }
 
-    /// Returns the web command that the generated image must support. Returns `None` for environments created
-    /// before Temps 0.16, because their images are not adapted to the command.
+    /// Returns the HTTP process's command, so that detection can adapt the generated image to it. Returns
+    /// `None` for environments created before Temps 0.16, whose images must not change.
     pub(super) fn supported_web_command(self) -> Option<&'a str> {
         self.web_command().filter(|_| self.has_new_defaults())
     }
 
-    /// Returns whether Temps may choose the health check, because `temps.toml` does not configure it.
+    /// Returns whether Temps may choose the health check. `temps.toml` must leave it unconfigured, and the
+    /// HTTP process must run either the image's command or [`Self::supported_web_command`].
     pub(super) fn has_default_health_check(self) -> bool {
         (self.served_by_image_command().is_some() || self.supported_web_command().is_some())
             && !self.file.sets_health_path
             && self.file.spec.health.expect == Health::default().expect
     }
 
-    /// Returns the HTTP process, if it runs the image's own command.
+    /// Returns the HTTP process, if it has no command in `temps.toml` and so runs the image's `CMD`.
     pub(super) fn served_by_image_command(self) -> Option<&'a ProcessSpec> {
         self.file.spec.processes.values().find(|process| process.http && process.command.is_empty())
     }

@@ -86,7 +86,7 @@ pub struct DetectedProject {
     pub dockerfile: String,
     /// The health check path to use if `temps.toml` sets none.
     pub health_path: Option<String>,
-    /// The concurrency limit of the generated start command, if it has a fixed number of threads.
+    /// Maximum concurrent requests per instance, if the generated start command has a fixed thread count.
     pub concurrency: Option<u32>,
     /// Patterns excluded from the bundle, unless `.dockerignore` re-includes them.
     pub excludes: Vec<String>,
@@ -232,7 +232,8 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
 }
 
 /// Returns whether `package.json` starts the server, rather than only building a frontend for an application
-/// in another language. Runs before the language is known, so it cannot use the framework tables.
+/// in another language. This check runs before the language is known, so it cannot use the per-language lists
+/// of frameworks.
 fn starts_node_server(tree: &Tree) -> bool {
     let is_python = |line: &str| ["gunicorn", "uvicorn", "python"].iter().any(|name| line.contains(name));
     let is_node =

@@ -62,7 +62,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     Ok(Recipe { summary, dockerfile, excludes })
 }
 
-/// Returns the normalized names of the project's packages. Each extra adds a name such as `celery[redis]`.
+/// Returns the normalized names of the dependencies, and of their extras, such as `celery[redis]`.
 pub(super) fn package_names(tree: &Tree) -> Vec<String> {
     let pyproject = tree.text("pyproject.toml").parse().unwrap_or_default();
     let Ok(installer) = Installer::detect(tree, &pyproject, None) else { return Vec::new() };

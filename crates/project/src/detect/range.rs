@@ -1,4 +1,4 @@
-//! Picks the image tag of a tool for a version range, by testing the known versions against it.
+//! Picks the image tag of a tool, such as Node or Python, that satisfies a version range.
 
 use std::cmp::Reverse;
 
@@ -7,7 +7,7 @@ use pep440_rs::VersionSpecifier;
 
 use super::version::parse_exact_version;
 
-/// The known release lines. A version that a range names can be picked even if it is not listed here.
+/// Node's known release lines. A version that is not listed can still be picked if the range mentions it.
 pub(super) const NODE_LINES: &[&str] = &["10", "12", "14", "16", "18", "20", "22", "24", "25", "26"];
 pub(super) const PNPM_LINES: &[&str] = &["7", "8", "9", "10", "11"];
 pub(super) const PYTHON_LINES: &[&str] = &["3.7", "3.8", "3.9", "3.10", "3.11", "3.12", "3.13", "3.14"];
@@ -33,8 +33,8 @@ pub(super) fn pep440_tag(range: &str, default: &str, lines: &[&str]) -> Option<S
     })
 }
 
-/// Returns `default` if the range allows it. Otherwise returns a tag of the newest allowed release line that is
-/// older than `default`, or failing that, of the oldest allowed line that is newer.
+/// Returns the image tag for `range`, or `None` if no tag fits. Prefers `default`, then older release lines
+/// (newest first), then newer release lines (oldest first).
 pub(super) fn pick(
     range: &str,
     default: &str,
@@ -60,8 +60,8 @@ pub(super) fn pick(
     candidates.into_iter().map(to_tag).find(|tag| allows(tag))
 }
 
-/// Returns the versions that a range names, their prefixes, and the version before each. For `<20.5`, these are
-/// 20, 19, 20.5 and 20.4.
+/// Returns candidate versions near the range's bounds: each bound, its prefixes, and the predecessor of each
+/// of these. For `<20.5`, the result is 20, 19, 20.5 and 20.4.
 fn versions_at_bounds(range: &str) -> Vec<Vec<u64>> {
     let mut versions = Vec::new();
     for bound in range.split(|c: char| !c.is_ascii_digit() && c != '.').map(numbers) {

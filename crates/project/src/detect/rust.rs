@@ -133,7 +133,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     })
 }
 
-/// Returns the names of crates. Each enabled feature adds a name such as `sqlx/postgres`.
+/// Returns the names of the dependencies, and of their enabled features, such as `sqlx/postgres`.
 pub(super) fn package_names(tree: &Tree) -> Vec<String> {
     Workspace::read(tree).map(|workspace| Vec::from_iter(workspace.dependencies)).unwrap_or_default()
 }

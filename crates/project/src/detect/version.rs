@@ -1,9 +1,9 @@
-//! Reads the versions of tools that projects declare.
+//! Reads the tool versions that a project declares, for example in `.nvmrc` or `.tool-versions`.
 
 use super::{Report, Tree};
 
-/// Returns the first version that a version file declares for a tool, and the file's name. `files` hold only
-/// that version. asdf's and mise's files follow them, where the tool has one of `names`.
+/// Returns a tool's declared version and the name of the file that declares it. Checks the tool's own version
+/// `files` first, then the asdf and mise files, which list the tool under one of `names`.
 pub(super) fn declared<'a>(tree: &'a Tree, files: &[&'a str], names: &[&str]) -> Option<(String, &'a str)> {
     let in_own_file =
         |file: &&'a str| Some((tree.first_line(file)?.split(" #").next()?.trim().to_owned(), *file));

@@ -18,7 +18,7 @@ pub struct BuildSteps {
     /// The directory of the workspace member to build and serve. It is safe to use unquoted in a shell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
-    /// What the build produces: a static site's directory, or a compiled program. Needs no quotes in a shell.
+    /// The path of the built static site or compiled program. It is safe to use unquoted in a shell.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,
     /// Debian packages for both building and running.

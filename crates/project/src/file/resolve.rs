@@ -68,8 +68,8 @@ pub(super) fn resolve(
             apply_overrides(Spec { processes, ..Spec::default() }, overrides, &mut problems);
         }
     }
-    // A build secret that has a value in this file need not exist in the cluster, unless `[secrets] required`
-    // lists it.
+    // Do not require the cluster to have a build secret that `temps.toml` defines as a variable, unless
+    // `[secrets] required` lists it.
     let required: BTreeSet<_> = raw.secrets.required.iter().flatten().map(Spanned::get_ref).collect();
     spec.secrets.retain(|name| {
         required.contains(name)

@@ -24,7 +24,7 @@ struct Key {
     kind: ValueKind,
     /// The help text that editors show. For an unsupported key, it explains why the key is rejected.
     description: &'static str,
-    /// The default value. Set it only if [`FileView`](super::FileView) omits the key's default.
+    /// The default shown in the JSON Schema. Set it only if [`FileView`](super::FileView) supplies none.
     default: Option<serde_json::Value>,
 }
 
@@ -48,7 +48,7 @@ enum ValueKind {
     Table(Vec<Key>),
     /// A table of subtables with user-defined names, each with the same fixed set of keys.
     NamedTables(Vec<Key>),
-    /// A key that other tools accept but Temps rejects. Holds a suggested fix.
+    /// A key that other tools accept but Temps rejects. The string suggests what to use instead.
     Unsupported(&'static str),
 }
 
@@ -112,7 +112,7 @@ fn check_table(
                 }
                 path.pop();
             }
-            // Values are checked when they are deserialized.
+            // Other kinds of value need no check here, because deserialization validates them.
             _ => {}
         }
     }

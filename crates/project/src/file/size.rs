@@ -6,10 +6,10 @@ use toml::de::{DeTable, DeValue};
 use super::problem::Problem;
 use crate::parse_cost::{self, MAX_PARSED_BYTES};
 
-/// Maximum number of environments. It bounds validation, which copies all processes once per environment.
+/// Maximum number of environments. It limits memory, because validation copies all processes per environment.
 const MAX_ENVIRONMENTS: usize = 256;
 
-/// Refuses a text whose parsing would take too much memory. Two parsed copies exist at the same time.
+/// Fails if parsing `text` needs too much memory. The estimate is doubled, because two parsed copies coexist.
 pub(super) fn check_parse_cost(text: &str) -> Result<(), Problem> {
     if 2 * parse_cost::estimate("temps.toml", text) <= MAX_PARSED_BYTES {
         return Ok(());

@@ -29,9 +29,9 @@ pub(super) fn parse(raw: &raw::Build, problems: &mut Problems) -> BTreeMap<Strin
 }
 
 impl BuildRules {
-    /// Appends steps that create the links to `dockerfile`. Returns `None` if there are no links. A file that
-    /// already exists at a link's path is moved to the target, so that the engine copies it into a new
-    /// volume.
+    /// Returns `dockerfile` with added steps that create the `[build.symlinks]`, or `None` if there are none.
+    /// A file that already exists at a symlink's path is moved to the symlink's target, so that the container
+    /// engine copies it into a new volume.
     pub(crate) fn with_symlinks(&self, dockerfile: &str) -> Option<String> {
         if self.symlinks.is_empty() {
             return None;

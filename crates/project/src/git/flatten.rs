@@ -15,8 +15,8 @@ pub struct Replacements {
     pub lfs_files: Vec<(LfsFile, PathBuf)>,
 }
 
-/// Creates a commit that inlines the submodule and Git LFS files available on this machine, and returns its hash.
-/// Returns `None` if there is nothing to inline, or if git fails.
+/// Creates a copy of `commit` in which submodules and Git LFS files are ordinary files, and returns its hash.
+/// Uses only content that is on this machine. Returns `None` if there is nothing to replace, or if git fails.
 #[must_use]
 pub fn flatten(stores: &ObjectStores, commit: &str) -> Option<String> {
     fs::create_dir_all(stores.scratch_dir.join("objects")).ok()?;

@@ -17,7 +17,7 @@ const PACKAGE_DIRECTORIES: [&str; 3] = ["node_modules", "vendor", "venv"];
 /// Minimum number of source files for an application. Fewer may just be a database's maintenance scripts.
 const MIN_CODE_FILES: usize = 10;
 
-/// Returns whether `directory` contains application source code. A manifest that only lists tools is ignored.
+/// Returns whether `directory` has application source code. A `package.json` with only tools does not count.
 pub(super) fn is_in(directory: &Path) -> bool {
     let tree = detect::scan(&Directory::local(directory));
     let is_detected = || detect::detect(DetectInput { tree: &tree, file: &ProjectFile::default() }).is_ok();

@@ -22,7 +22,7 @@ const OTHER_WORDS: &str = "src lib modules vendor venv deps bundle packages dist
     htmlcov report certs ssl tls ssh secrets nginx";
 /// Directories of a container that never hold data.
 const SYSTEM_DIRECTORIES: [&str; 6] = ["/dev", "/proc", "/sys", "/run", "/var/run", "/lib"];
-/// Directories of a container that seldom hold data.
+/// Container directories that usually hold configuration rather than data.
 const CONFIG_DIRECTORIES: [&str; 2] = ["/etc", "/usr/share/nginx"];
 /// Usual names of the directory to which a Dockerfile copies the application.
 const CODE_DIRECTORIES: [&str; 7] = ["app", "code", "src", "www", "html", "rails", "workspace"];
@@ -38,13 +38,13 @@ pub(super) enum Image {
     BackingService,
 }
 
-/// What a mounted path holds.
+/// The kind of content in a bind mount, which decides whether the mount becomes a volume.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Content {
     Data,
     /// A single database file. It needs to persist, but only a directory can be a volume.
     DatabaseFile,
-    /// Code, configuration or a part of the host.
+    /// Content that needs no volume: code, configuration, or a system path of the host such as `/var/run`.
     NoData,
     Unknown,
 }
@@ -52,7 +52,7 @@ pub(super) enum Content {
 impl Content {
     /// Classifies a writable mount. A relative `source` is resolved against `root`.
     pub(super) fn of(root: &Path, source: &str, target: &str, image: Image) -> Self {
-        // Inspect only relative sources. An absolute path refers to the server, not to this machine.
+        // Inspect only relative sources. An absolute path refers to the Docker host, not to this machine.
         let local = is_relative(source).then(|| root.join(source)).filter(|path| path.exists());
         let extension = Path::new(target).extension().unwrap_or_default();
         if local.as_ref().map_or(!extension.is_empty(), |path| !path.is_dir()) {
@@ -107,7 +107,7 @@ impl Content {
         }
     }
 
-    /// Adds a volume for the mount, or else records why it is skipped.
+    /// Adds a volume if the mount holds data. If it does not, records why the mount is skipped.
     pub(super) fn import(self, draft: &mut Draft, mount: &Node, source: &str, target: &str) {
         match self {
             Self::Data => {

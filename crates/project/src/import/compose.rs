@@ -33,7 +33,7 @@ use super::secrets::{MAX_KNOWN, is_secret};
 use super::traefik::Labels;
 use super::{ImportOptions, parent_of, placeholder};
 
-/// With this many links or more, the import adds a note about their memory use.
+/// With this many links between projects or more, the import adds a note about the links' memory use.
 const MANY_LINKS: usize = 20;
 
 /// What the import of one service needs to know about the others.

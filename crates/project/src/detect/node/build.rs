@@ -31,7 +31,8 @@ impl Plan<'_> {
         if let Some(command) =
             report.choose_step("install", configured, Some(self.manager.install_command(self.root)))
         {
-            // Give Prisma's variables placeholder values, because an install hook often runs `prisma generate`.
+            // Set placeholders for the variables that Prisma's configuration requires, because an install
+            // hook often runs `prisma generate`.
             let packages = self.workspace.members.iter().chain([self.root]);
             let hooked =
                 packages.filter(|_| configured.is_none() && inputs.is_none() && input.has_new_defaults());
@@ -73,7 +74,8 @@ impl Plan<'_> {
     pub(super) fn build_command(&self, input: DetectInput<'_>) -> Option<(String, String)> {
         let row = self.launch.row();
         let default = row.map(|row| output::fill(row.build, self.app)).filter(|command| !command.is_empty());
-        // Prefer the root's build script, because it also builds the application's workspace dependencies.
+        // Prefer the workspace root's build script, because it also builds the application's workspace
+        // dependencies. Skip it if `temps.toml` names the member to build.
         let is_member_named = input.steps().member.is_some();
         let mut candidates = (!is_member_named).then_some(self.root).into_iter().chain([self.app]);
         let with_script = candidates.find_map(|package| Some((package, package.build_script_name()?)));
@@ -91,8 +93,8 @@ impl Plan<'_> {
             Some((package, name)) => {
                 (package, format!("{} run {name}", self.manager.name()), format!("the `{name}` script"))
             }
-            // Use the default build only with the framework's own server. A custom start command may run the build
-            // itself, or use committed output.
+            // Use the framework's default build command only if the framework's own server is started. A
+            // custom start command may run the build itself, or use output that is committed to Git.
             None if self.launch.is_framework_default || self.starts_framework_server(input) => {
                 (self.app, self.run_program(&default?), "the framework's default".to_owned())
             }
@@ -136,7 +138,7 @@ impl Plan<'_> {
     }
 
     pub(super) fn add_build(&self, out: &mut DockerfileWriter, command: &str) -> Option<NextInputs> {
-        // If the application is the workspace root, check all members too: its commands may run any member.
+        // Look for Next.js in all members if the application is the workspace root, which may run any member.
         let members = self.workspace.members.iter().filter(|_| self.app.directory.is_empty());
         let packages = members.chain([self.app]);
         let next_inputs = packages
@@ -169,8 +171,8 @@ fn has_prisma_schema(package: &Package) -> bool {
             || package.json["prisma"].get("schema").is_some())
 }
 
-/// Returns the variables that Prisma's configuration file reads. The build must set them, because the file
-/// fails to load otherwise, even though `prisma generate` does not connect to a database.
+/// Returns the environment variables that Prisma's configuration file reads. `prisma generate` does not
+/// connect to a database, but it cannot load that file unless the variables are set.
 fn prisma_variables(package: &Package) -> Vec<String> {
     let config = package.tree.code("prisma.config.").replace("env<Env>(", "env(");
     let names = config.split("env(").skip(1).filter_map(|call| call.split(['"', '\'']).nth(1));

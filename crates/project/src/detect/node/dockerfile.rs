@@ -21,8 +21,8 @@ const SYSTEM_LIBRARIES: [(&str, &[&str]); 7] = [
     ("gm", &["graphicsmagick"]),
     ("simple-git", &["git", "ca-certificates"]),
 ];
-/// Packages that need `AUTH_TRUST_HOST`. Without it, Auth.js rejects every request behind a proxy. The forwarded
-/// host can be trusted, because the edge sets it.
+/// Auth.js packages, which reject every request behind a proxy unless `AUTH_TRUST_HOST` is set. Trusting the
+/// forwarded host is safe, because the edge proxy sets that header.
 const AUTH_JS_PACKAGES: [&str; 4] = ["next-auth", "@auth/core", "@auth/sveltekit", "@auth/express"];
 /// Programs that Bun's image lacks, and their replacements.
 const BUN_REPLACEMENTS: [(&str, &str); 2] = [("npm", "exec bun \"$@\""), ("npx", "exec bun x \"$@\"")];
@@ -99,8 +99,8 @@ impl Plan<'_> {
     }
 
     /// Returns the package in whose directory the commands from `temps.toml` run. This is the served
-    /// workspace member if Temps detected both the member and its start command, and no command refers to a
-    /// script or directory that only the root has. In all other cases it is the workspace root.
+    /// workspace member if Temps detected both the member and its start command. It is the workspace root if
+    /// either was configured, or if a command needs a script or directory that only the root has.
     fn working_package(&self, input: DetectInput<'_>) -> &Package {
         let needs_root = |line: &str| {
             let runs_script_of = |package| scripts::expand(package, line) != line;
@@ -172,7 +172,7 @@ impl Plan<'_> {
     fn add_runtime_stage(&self, out: &mut DockerfileWriter, commands: &str, input: DetectInput<'_>) {
         let (image, user) = self.manager.image(self.version);
         let mut packages = self.packages(input);
-        // If the application is the root, include all members, because its start command may run any of them.
+        // Include all members if the application is the workspace root, which may start any member.
         packages.extend(
             self.workspace
                 .members

@@ -17,7 +17,7 @@ pub(super) struct Framework {
     /// data or of whole outputs do not belong here, because they would make builds stale.
     pub(super) caches: &'static [&'static str],
     pub(super) output: Output,
-    /// A file that marks the built server's root directory. Empty if that is the package's directory.
+    /// A file that marks the built server's root directory. Empty if the server runs in the package's root.
     pub(super) output_root_file: &'static str,
     /// A start script from the framework's template that does not work with this output.
     pub(super) unusable_start: &'static str,
@@ -146,8 +146,9 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         signs: &[Package("next"), Setting("next.config.", "output:\"standalone\"")],
         build: "next build",
         caches: NEXT_CACHES,
-        // Copy the static files into the standalone output. Next.js omits them, because it expects a CDN to serve
-        // them. In a workspace, the server is nested under the member's path, so link to it first.
+        // Copy the static files into the standalone output. Next.js omits them, because it expects a CDN to
+        // serve them. In a workspace, `server.js` is nested under the member's path, so first symlink it to
+        // the top level.
         after_build: "s=.next/standalone; m=.${PWD#/app}; [ -f $s/server.js ] || [ ! -f $s/$m/server.js ] \
                       || { ln -s $m/server.js $s/server.js; s=$s/$m; }; \
                       [ ! -f $s/server.js ] || for d in public .next/static; do [ ! -d $d ] || cp -RT $d $s/$d; done",
@@ -307,8 +308,8 @@ pub(super) static FRAMEWORKS: &[Framework] = &[
         name: "AdonisJS",
         signs: &[Package("@adonisjs/core"), File("adonisrc.ts")],
         output: Output::Server("node build/bin/server.js"),
-        // Redirect `node ace` to the build, so that it uses the same code and paths as the server. Also create
-        // `tmp`, the default directory for SQLite.
+        // Make `node ace` (the AdonisJS CLI) run the compiled `build/ace.js`, so that it uses the same code
+        // and paths as the server. Also create `build/tmp`, the default directory for SQLite.
         after_build: "[ ! -f build/ace.js ] || { mkdir -p build/tmp && echo \"import './build/ace.js'\" > ace.js; }",
         output_root_file: "build/package.json",
         unusable_start: "node bin/server.js",

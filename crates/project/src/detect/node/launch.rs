@@ -64,8 +64,8 @@ pub(super) fn resolve(
             || scripts::starts_dev_server(package, line)
     };
     let own_commands = own_commands(package, manager);
-    // Allow a development server only for the root package. It is allowed for compatibility with Temps 0.7,
-    // which never started workspace members.
+    // Allow a development server only for the root package. Development servers are allowed only for
+    // compatibility with Temps 0.7, and that version never started workspace members.
     let keeps_dev_server =
         input.keeps_dev_server() && package.directory.is_empty() && has_dev_server(package);
     let is_skipped = |line: &str| !keeps_dev_server && is_unusable(line);

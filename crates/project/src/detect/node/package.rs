@@ -86,7 +86,7 @@ impl Package {
         })
     }
 
-    /// Returns the `start` script if it only delegates to the members' `start` scripts through Turborepo.
+    /// Returns this package's `start` script if it only runs the members' `start` scripts through Turborepo.
     pub(super) fn delegated_start(&self) -> Option<&str> {
         let is_turbo =
             |line: &&str| ["turbo start ", "turbo run start "].iter().any(|start| line.starts_with(start));

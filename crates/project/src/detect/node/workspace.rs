@@ -11,7 +11,7 @@ use crate::detect::sign::Manifest;
 use crate::detect::{DetectInput, Report, is_safe_path, no_start_command_error};
 use crate::file::Language;
 
-/// Maximum number of members that are examined.
+/// Maximum number of workspace members to examine.
 pub(super) const MAX_MEMBERS: usize = 200;
 const MAX_LISTED_APPS: usize = 5;
 const MANUAL_GENERATORS: [&str; 2] = ["VitePress", "VuePress"];
@@ -54,14 +54,15 @@ impl<'a> Workspace<'a> {
             .as_ref()
             .and_then(Launch::row)
             .is_some_and(|row| MANUAL_GENERATORS.contains(&row.name));
-        // Count only servers in `apps/`. A server elsewhere is usually a library's example or playground.
+        // If the root builds a documentation site, prefer a member that is a server. Count only members in
+        // `apps/`, because a server elsewhere is usually a library's example or playground.
         let is_product = |(member, launch): &Application<'_>| {
             member.directory.starts_with("apps/") && launch.command().is_some()
         };
         let documents_member =
             is_manual && input.has_new_defaults() && self.applications(manager, input).iter().any(is_product);
-        // Do not serve the root just because it depends on a framework. Often only a member uses the
-        // framework.
+        // Do not serve the workspace root just because it depends on a framework. Often only a member uses
+        // that framework.
         let has_only_members = self.root.is_workspace() && (documents_member || !self.root.has_sources());
         if let Some(launch) = root_launch.filter(|launch| !(launch.is_framework_default && has_only_members))
         {
@@ -114,8 +115,8 @@ impl<'a> Workspace<'a> {
     fn applications(&self, manager: &PackageManager, input: DetectInput<'_>) -> Vec<Application<'_>> {
         let apps = self.members.iter().filter_map(|member| {
             let launch = launch::resolve(member, manager, input).ok()??;
-            // Require a framework, a start script or a page, because an entry file or a bundler is common in
-            // libraries too.
+            // Count a member as an application only if it has a framework, a start script or an `index.html`.
+            // An entry file or a bundler is not enough, because libraries have those too.
             let is_app = match launch.start {
                 Start::Site(_) | Start::None => {
                     launch.row().is_some_and(|row| !row.is_bundler) || member.has_page()
@@ -127,7 +128,7 @@ impl<'a> Workspace<'a> {
         apps.collect()
     }
 
-    /// Returns the only application whose name or directory appears in a command line.
+    /// Returns the application whose name or directory appears in `line`, if there is exactly one.
     fn started_by(
         &self,
         line: &str,

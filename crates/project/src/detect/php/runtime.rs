@@ -62,7 +62,7 @@ fn preferred_version<'a>(composer: &'a Composer<'_>, input: DetectInput<'_>) -> 
     let platform = || composer.platform("php").and_then(to_line).filter(|line| !is_older(line, "8.1"));
     let required = || {
         let constraint = input.effective_range(composer.json["require"]["php"].as_str()?);
-        // Environments created before Temps 0.16 read `^` as `>=`, which also allows later major versions.
+        // Treat `^` as `>=` in environments created before Temps 0.16, so that they keep their PHP version.
         let constraint = &constraint.replace('^', if input.has_new_defaults() { "^" } else { ">=" });
         pick(constraint, DEFAULT_VERSION, &RELEASE_LINES, |tag| allows(constraint, tag))
     };

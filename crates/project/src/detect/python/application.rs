@@ -120,7 +120,7 @@ impl<'a> Application<'a> {
     pub(super) fn flask_app(&self, project: &Project<'_>) -> Option<String> {
         let files = project.tree.uploaded_files(&[".env", ".flaskenv"]);
         let mut lines = files.into_iter().flat_map(|path| project.code(path));
-        // Copy the value from these files, because Flask reads them only if python-dotenv is installed.
+        // Copy `FLASK_APP` out of the env files, because Flask reads them only with python-dotenv installed.
         if let Some((_, value)) = lines.find_map(|line| line.split_once("FLASK_APP")) {
             let value = value.trim_matches([' ', '=', '"', '\'']);
             return value.split(':').all(is_safe_path).then(|| value.to_owned());

@@ -99,8 +99,8 @@ impl<'a> Django<'a> {
         Some(server_command(project, asgi.is_some(), directory, &format!("{module}:application")))
     }
 
-    /// Makes the application that the user's command `line` starts serve static files, unless it already
-    /// does.
+    /// Adds static file serving to the Django application that the user's start command `line` runs. Does
+    /// nothing if the application already serves its static files.
     pub(super) fn support_command(self, project: &Project<'a>, line: &str, start: &mut Start<'a>) {
         let served = ["wsgi.py", "asgi.py"].into_iter().find_map(|name| {
             let path = self.find_file(project, name)?;
@@ -132,7 +132,7 @@ impl<'a> Django<'a> {
     }
 }
 
-/// Generates [`STATIC_MODULE`] for the application in `module`, whose file is `path`.
+/// Generates [`STATIC_MODULE`], which adds static files to the application in `module` (the file `path`).
 fn add_static_module(project: &Project<'_>, path: &str, module: &str, start: &mut Start<'_>) {
     let (package, class) = if path.ends_with("asgi.py") {
         ("servestatic", "ServeStaticASGI")
@@ -191,16 +191,16 @@ pub(super) fn start_command(command: &str, collect: &str) -> String {
     format!("[ -f {COLLECTED_MARKER_FILE} ] || {collect}; {}", prefix_with_exec(command))
 }
 
-/// Like [`start_command`], but for a command from `temps.toml`. The script collects static files only if
-/// `PORT` is set, so that workers and jobs start without that delay. Nodes set `PORT` only for processes that
-/// listen, so the image must not set it.
+/// Adds an entry point that runs `collect` before a command from `temps.toml`, if that step failed during the
+/// build. Workers and jobs skip it: the script runs `collect` only if `PORT` is set, and nodes set `PORT`
+/// only for processes that listen. The image must therefore not set `PORT` itself.
 pub(super) fn add_entrypoint(out: &mut DockerfileWriter, collect: &str) {
     out.entrypoint(&format!(
         "[ -z \"$PORT\" ] || [ -f {COLLECTED_MARKER_FILE} ] || {collect} >&2; export PORT=\"${{PORT:-{PORT}}}\""
     ));
 }
 
-/// Refuses a fixed `ALLOWED_HOSTS` that no domain of a cluster can match.
+/// Fails if `ALLOWED_HOSTS` is hard-coded to list only local hosts and other platforms' domains.
 fn check_allowed_hosts(project: &Project<'_>, line: &str) -> Result<(), ProjectError> {
     let mut hosts = line.split(['"', '\'']).skip(1).step_by(2).peekable();
     let is_foreign = |host: &str| FOREIGN_HOSTS.iter().any(|suffix| host.ends_with(suffix));

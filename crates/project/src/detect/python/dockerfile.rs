@@ -118,7 +118,7 @@ fn add_outer_static_root(out: &mut DockerfileWriter, project: &Project<'_>) {
     }
 }
 
-/// Sets up variables, import paths and shims, so that the user's commands work as in a local checkout.
+/// Sets up variables, import paths and shims, so that commands from `temps.toml` work as in a local checkout.
 fn add_command_support(out: &mut DockerfileWriter, project: &Project<'_>, start: &Start<'_>) {
     let input = project.input;
     out.env(start.flask_app.as_deref().map(|app| ("FLASK_APP", app)).as_slice());
@@ -137,8 +137,8 @@ fn add_command_support(out: &mut DockerfileWriter, project: &Project<'_>, start:
         input.commands().any(|line| line.contains(&prefix))
             || start.command.as_ref().is_some_and(|line| line.contains(&prefix))
     };
-    // Install shims for `poetry run` and the like. The tools are not in the image, and the virtual environment is
-    // already active.
+    // Install shims that make `poetry run CMD` and the like run `CMD` directly. The real tools are not in the
+    // image, and the virtual environment is already active.
     for tool in ["poetry", "pipenv", "pdm"].into_iter().filter(|tool| is_run_by(tool)) {
         out.program(
             tool,

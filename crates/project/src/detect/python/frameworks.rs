@@ -22,7 +22,7 @@ pub(super) struct Framework {
     /// The text that marks the application's source file.
     pub(super) marker: &'static str,
     pub(super) interface: Interface,
-    /// The variables from which the framework's own server reads its address and its port.
+    /// The environment variables from which the framework's own server reads its listen address and port.
     pub(super) listen_variables: Option<(&'static str, &'static str)>,
 }
 

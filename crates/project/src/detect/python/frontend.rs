@@ -11,7 +11,7 @@ const BUNDLE_LOADERS: [&str; 4] =
     ["django-vite", "django-webpack-loader", "flask-vite", "flask-static-digest"];
 /// Maximum number of `package.json` files to examine, and of bundler configuration files per package.
 const MAX_FILES: usize = 20;
-/// Maximum number of ignore patterns to examine, and of paths to compare with each pattern.
+/// Maximum number of `.gitignore` patterns to examine, and of paths to compare with each pattern.
 const MAX_PATTERNS: usize = 500;
 
 /// Returns the frontend if the build needs it.
@@ -68,8 +68,8 @@ fn find_unbuilt_package<'a>(project: &Project<'a>) -> Option<&'a str> {
     })
 }
 
-/// Returns whether the package's build seems to write Git-ignored files, either among the static files or outside
-/// the package. This is judged by the paths in its scripts and its bundler's configuration.
+/// Guesses whether the package's build writes Git-ignored files into `static/` or outside the package. The
+/// guess uses the paths that appear in `package.json` and in the bundler's configuration.
 fn writes_ignored_files(project: &Project<'_>, directory: &str) -> bool {
     let tree = project.tree;
     let is_config = |path: &&str| {

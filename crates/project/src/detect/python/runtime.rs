@@ -8,16 +8,16 @@ use crate::detect::range::{PYTHON_LINES, pep440_tag};
 use crate::detect::version::{self, parse_exact_version};
 
 const DEFAULT_VERSION: &str = "3.13";
-/// Packages that import `pkg_resources` before the given version, and so need setuptools. Only Python 3.11
-/// and older include setuptools.
+/// Packages that need setuptools, each with the first version that no longer does. Earlier versions import
+/// `pkg_resources` from setuptools, which Python 3.12 and later do not include.
 const NEED_SETUPTOOLS: [(&str, &[u32]); 4] = [
     ("django-polymorphic", &[4]),
     ("django-widget-tweaks", &[1, 5]),
     ("djangorestframework-simplejwt", &[5, 3, 1]),
     ("drf-yasg", &[1, 21, 6]),
 ];
-/// Each row is a package, a version of it, and the newest Python 3 release for the versions below that one.
-/// Listed are only versions that fail to install or import on [`DEFAULT_VERSION`].
+/// Packages whose old versions fail to install or import on [`DEFAULT_VERSION`]. Each row holds the package,
+/// a version limit, and the newest Python 3 release that supports the package's versions below that limit.
 const LIMITS: &[(&str, &[u32], u32)] = &[
     ("aiohttp", &[3, 9], 11),
     ("aiohttp", &[3, 10], 12),

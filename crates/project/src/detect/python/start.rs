@@ -23,21 +23,21 @@ const THREADED_GUNICORN_CONCURRENCY: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Start<'a> {
-    /// `None` if every process has its own command, and no other is known.
+    /// The image's start command. `None` if none was detected and every process has its own command.
     pub(super) command: Option<String>,
     /// The packages to install besides the project's, quoted for a shell.
     pub(super) additions: Vec<&'static str>,
     pub(super) django: Option<Django<'a>>,
     /// The lines of the module that adds static files to a Django application, if the command uses it.
     pub(super) static_module: Option<Vec<String>>,
-    /// The `wsgi.py` or `asgi.py` that the project's own command serves. The build appends a line to this
-    /// file that imports the generated module for serving static files.
+    /// The `wsgi.py` or `asgi.py` that the user's start command loads. The build appends an import of
+    /// `static_module` to this file, so that the application serves static files.
     pub(super) static_importer: Option<&'a str>,
     /// The directory from which the application is imported. Empty for the project's root.
     pub(super) import_directory: &'a str,
     /// The value for `FLASK_APP`. `None` if the `flask` program finds the application by itself.
     pub(super) flask_app: Option<String>,
-    /// The variables from which the framework's own server reads its address and its port.
+    /// The environment variables from which the framework's own server reads its listen address and port.
     pub(super) listen_variables: Option<(&'static str, &'static str)>,
 }
 

@@ -1,12 +1,13 @@
-//! Describes the keys as a JSON Schema for editors. Ranges and rules that span several keys are left to the parser.
+//! Generates the JSON Schema of `temps.toml`. Value ranges and cross-key rules are left to the parser.
 
 use serde_json::{Map, Value, json};
 
 use super::{Key, ROOT_KEYS, ValueKind};
 use crate::file::{FileView, parse};
 
-/// A sample file with all optional sections. Every value that the parser fills in becomes a default in the
-/// schema. The sample sets the keys whose default depends on the process name, so that they get no default.
+/// A sample `temps.toml` with all optional sections. The schema's defaults are the values that the parser
+/// adds to it. Keys whose default depends on the process name are set here, so that the schema shows no
+/// default for them.
 pub(super) const SAMPLE: &str = "
 project.name = 'app'
 processes.web.http = true

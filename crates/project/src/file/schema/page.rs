@@ -72,7 +72,7 @@ fn write_rows(rows: &mut String, prefix: &str, kind: &ValueKind, schema: &Value)
         let default = schema.get("default").map(|value| toml::Value::try_from(value).unwrap());
         let default = default.map(|value| format!("`{value}`")).unwrap_or_default();
         write!(rows, "\n| `{name}` | {} | {default} | {} |", type_name(&key.kind), key.description).unwrap();
-        // An environment's overrides have the keys of the section with the same name.
+        // Skip the keys of an environment's overrides, because the top-level sections already list them.
         if !ROOT_KEYS.iter().any(|section| section.name == key.name) {
             write_rows(rows, &format!("{name}."), &key.kind, schema);
         }

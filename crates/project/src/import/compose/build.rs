@@ -30,10 +30,10 @@ pub(super) fn directory(root: &Path, group: &Group<'_>, taken: &mut BTreeSet<Str
 pub(super) fn import_build(draft: &mut Draft, file: &Node, group: &Group<'_>) {
     let primary = group.primary();
     for service in &group.services {
-        // If the service is built, `image` is only the name of the resulting image.
+        // Mark `image` as handled even for a built service, where it only names the resulting image.
         service.node["image"].mark_used();
         for key in ["context", "dockerfile", "dockerfile_inline", "target", "args"] {
-            // All services of a project have the same values.
+            // Import only the primary service's build settings, because the others have the same values.
             if !std::ptr::eq(service.build, primary.build) {
                 service.build[key].mark_used();
             }

@@ -9,7 +9,7 @@ use super::network::Network;
 use super::service::Service;
 use crate::import::draft::Draft;
 
-/// The images that a managed database can replace, each with the engine and the CLI flags to create it.
+/// The images that a managed database can replace, with the engine and the flags of `temps databases create`.
 const IMAGES: [(&str, DatabaseEngine, &str); 7] = [
     ("postgres", Postgres, ""),
     ("postgresql", Postgres, ""),
@@ -45,8 +45,8 @@ pub(super) fn offer_managed(
         };
         let mut command = format!("temps databases create {name} --for {project} --replace{option}");
         let mut variable = engine.default_variable().to_owned();
-        // Give a second database its own variable, so that its URL does not overwrite the first database's
-        // URL.
+        // If the project already uses this variable for another database, add the service's name as a suffix,
+        // so that one URL does not overwrite the other.
         if !taken_variables.insert((project, variable.clone())) {
             let suffix = service.name.to_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             variable = format!("{variable}_{suffix}");

@@ -30,7 +30,8 @@ pub(super) fn serves_http(context: &Context<'_>, service: &Service<'_>) -> bool 
             && images::is_auxiliary(service.name, service.image_name);
         return service.backing_port().is_none() && !has_other_ports && !is_worker;
     }
-    // A deployment drains HTTP requests but not TCP connections, so prefer HTTP for the user's own code.
+    // Treat a service that is built from source as HTTP if another service calls it over HTTP. This is better
+    // than plain TCP, because a deployment drains HTTP requests but not TCP connections.
     service.is_built() && context.network.mentions_of(service).iter().any(|mention| mention.is_http)
 }
 

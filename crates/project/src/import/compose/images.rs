@@ -43,7 +43,7 @@ const GATEWAYS: &str =
     "cloudflared tailscale newt ngrok wireguard gluetun nginx-proxy caddy-docker-proxy authelia oauth2-proxy";
 /// Tools that assist an application.
 const TOOLS: &str = "adminer phpmyadmin pgadmin4 mongo-express redis-commander watchtower certbot mc";
-/// Words in the names of other images that are not applications, such as emulators of cloud services.
+/// Words that identify further supporting images (images that are not applications), such as cloud emulators.
 const SUPPORTING_WORDS: &str = "maildev mailcatcher mailcrab inbucket smtp4dev localstack azurite s3mock rustfs \
     seaweedfs emulator dynamodb cockroach couchdb neo4j influxdb libsql qdrant weaviate chroma solr pgbouncer pgweb \
     wsproxy redisinsight kibana jaeger zipkin opentelemetry otel prometheus grafana selenium gotenberg tika keycloak \

@@ -108,7 +108,8 @@ fn import_bind_mount(
     content.import(draft, mount, source, target);
 }
 
-/// Adds a small text file of the application to `[files]`. Returns `false` if `source` is not such a file.
+/// Adds the mounted file `source` to `[files]`. Returns `false` if it cannot be added, for example because it
+/// is not a small text file inside the application's directory.
 fn add_file(draft: &mut Draft, context: &Context<'_>, source: &str, target: &str) -> bool {
     let root = context.root;
     let read = |path: &Path| {

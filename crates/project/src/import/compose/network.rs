@@ -63,7 +63,7 @@ impl<'a> Network<'a> {
         mentions.filter(|mention| mention.is_address && source.name != target.name).collect()
     }
 
-    /// Returns whether `text` uses one of the names of `target` as an address.
+    /// Returns whether `text` uses a host name of `target` as a network address, such as in a URL.
     pub(super) fn has_address_of(&self, text: &str, target: &Service<'_>) -> bool {
         let is_name = |name: &str| self.names.get(target.name).is_some_and(|names| names.contains(name));
         find_mentions(&text.to_ascii_lowercase(), is_name).values().any(|mention| mention.is_address)
@@ -74,8 +74,9 @@ impl<'a> Network<'a> {
         self.services.iter().flat_map(|source| self.mentions_by(source, target)).collect()
     }
 
-    /// Returns whether other services call `target`. A `depends_on` counts too if the caller has a different
-    /// image, because the address may be built into that image.
+    /// Returns whether another service connects to `target`. A `depends_on` from a service with a different
+    /// image also counts, because that image may have the address built in. It does not count if `target` is
+    /// a worker.
     pub(super) fn is_addressed(&self, target: &Service<'_>) -> bool {
         let is_caller =
             |source: &Service<'_>| source.depends_on(target) && source.image_key() != target.image_key();
@@ -94,9 +95,8 @@ impl<'a> Network<'a> {
         if target.is_job || source.networks().is_disjoint(&target.networks()) {
             return Vec::new();
         }
-        // Assume that a service may have host names in its code, and link it even to hosts that its
-        // configuration omits. The exceptions are databases and prebuilt jobs, which connect only to
-        // configured hosts.
+        // Link a service even to hosts that its configuration does not mention, because its code may contain
+        // host names. Databases and prebuilt jobs are exceptions: they connect only to configured hosts.
         let is_open = source.backing_port().is_none() && (!source.is_job || source.is_built());
         let is_usable = |name: &&String| {
             let mention = self.mentions[source.name].get(name.as_str());

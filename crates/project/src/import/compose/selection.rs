@@ -183,9 +183,9 @@ pub(super) fn note_missing_application(
     }
 }
 
-/// Returns whether `service`, whose image is unknown, is clearly not the application. The file must publish a
-/// database port, which suggests that the application runs on the host, outside Compose. In addition,
-/// `service` must neither use a database nor have the application's name.
+/// Returns whether `service`, whose image is not a known one, is clearly not the application. This requires a
+/// published database port, which suggests that the application runs outside Compose. `service` must also
+/// show no sign of being the application, such as using a database or having a domain or the project's name.
 fn is_unrelated(service: &Service<'_>, all: &[&Service<'_>], project: &str) -> bool {
     let databases = || all.iter().filter(|other| other.backing_port().is_some());
     let is_named = |name: String| project.contains(&name) || name.contains(project);

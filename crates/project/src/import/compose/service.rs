@@ -14,13 +14,14 @@ use crate::import::node::Node;
 use crate::import::traefik::Labels;
 use crate::import::values::{has_word, is_inside, join_path};
 
-/// Words in the names of a proxy's configuration files.
+/// Words that identify a file as a reverse proxy's configuration when they appear in its name.
 const PROXY_FILE_WORDS: &str = "conf cfg template caddyfile traefik";
 
 pub(super) struct Service<'a> {
     pub(super) name: &'a str,
     pub(super) node: &'a Node,
-    /// How the image is built, maybe by another service. Null for a prebuilt image.
+    /// The `build` section of this service, or of another service that builds its image. Null for a prebuilt
+    /// image.
     pub(super) build: &'a Node,
     /// The short name of a prebuilt image.
     pub(super) image_name: &'a str,
@@ -232,7 +233,7 @@ fn configuration(service: &Service<'_>, root: &Path, budget: &mut Budget) -> Res
     texts.extend(["command", "entrypoint"].map(|key| node[key].all_text().join(" ")));
     let env_files = node["env_file"].items().iter().map(|file| &file["path"]);
     let paths = bind_mounts(node).map(|(_, mount)| &mount["source"]).chain(env_files).filter_map(Node::peek);
-    // Read only relative paths. An absolute path refers to the server, not to this machine.
+    // Read only relative paths. An absolute path refers to the Docker host, not to this machine.
     let paths = paths.filter(|path| !path.starts_with('/')).map(|path| root.join(path));
     for path in paths.chain(service.proxy_files(root)) {
         texts.extend(read_small_file(&path, MAX_FILES_BYTES / 4, budget));
