@@ -1,8 +1,9 @@
-//! The instructions for the program in a database's image. Its reports are types of `temps_core::model`.
+//! The instructions that a node sends to the supervisor program inside a database's containers. The reports
+//! that the program sends back are defined in `temps_core::model`.
 //!
-//! `image/temps_database/contract.py` declares the same types, and tests check both sides against the examples in
-//! `contract/`. A database keeps its image when the nodes are upgraded, so fields may be added but never renamed or
-//! removed.
+//! `image/temps_database/contract.py` declares the same types, and tests check both sides against the
+//! examples in `contract/`. A database keeps its image when the nodes are upgraded, so fields may be added
+//! but never renamed or removed.
 
 #[cfg(test)]
 mod tests;
@@ -16,8 +17,8 @@ use temps_core::model::{
     WalArchiveStatus,
 };
 
-/// Tells the program which kinds of report it may send, depending on the cluster's log format. Included in
-/// the instructions for every container.
+/// Specifies which kinds of report a database's container may send, which depends on the cluster's log
+/// format. Included in the instructions for every container.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Capabilities {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,7 +42,7 @@ pub(crate) struct PostgresCopy {
     pub passwords: PostgresPasswords,
     pub access: Access,
     pub tls_seed: String,
-    /// PostgreSQL's parameters, which the program passes on to Patroni.
+    /// PostgreSQL's configuration parameters, which the container writes into Patroni's configuration.
     pub parameters: Value,
     pub max_connections: Option<u64>,
     pub extensions: BTreeSet<String>,
@@ -87,7 +88,7 @@ pub(crate) struct ValkeyCopy {
     pub max_silence_ms: Millis,
 }
 
-/// The instructions that copies of both engines have in common.
+/// The instructions that PostgreSQL and Valkey copies have in common.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CopyInstructions {
     pub name: String,
@@ -203,7 +204,8 @@ pub(crate) enum RehearsalStage {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Guard {
     pub id: DeploymentId,
-    /// The flags that make `temps run` use the deployment's release. They appear in advice for users.
+    /// The flags that make `temps run` use this deployment's release. They are included in the repair
+    /// commands that Temps suggests after a failed migration.
     pub run_flags: String,
     pub logins: Vec<GuardLogin>,
     pub max_blocking: Option<Millis>,
@@ -218,7 +220,7 @@ pub(crate) struct GuardLogin {
     pub acts_as: String,
 }
 
-/// The backups that a copy must restore.
+/// The backups from which a restored database's first copy gets its data.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Origin {
     pub target: Option<Millis>,

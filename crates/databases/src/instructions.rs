@@ -1,4 +1,4 @@
-//! Sends instructions to the program in a database's image, and records its reports.
+//! Sends instructions to a database's containers, and records the reports that they send back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -172,8 +172,8 @@ fn origin(view: DatabaseView<'_>, copy: CopyId) -> Option<Origin> {
     })
 }
 
-/// Returns the least free disk space among the healthy copies, because an import must fit on the standbys
-/// too.
+/// Returns the smallest amount of free disk space on any healthy copy. Imports are checked against it,
+/// because the data must fit on the standbys too.
 fn least_free_bytes(view: DatabaseView<'_>) -> Option<u64> {
     let healthy = view.database.copies.keys().filter(|copy| view.database.is_healthy(**copy));
     healthy.filter_map(|copy| Some(view.report(DatabasePart::Copy(*copy))?.disk?.free)).min()
@@ -225,8 +225,8 @@ pub(crate) fn for_backups(view: DatabaseView<'_>) -> BackupInstructions {
     }
 }
 
-/// Returns the location of the database's current backup repository, or of the earlier one if `former` is
-/// given.
+/// Returns the location of the database's current backup repository. If `former` is given, returns the
+/// location of that earlier repository instead.
 fn repository(view: DatabaseView<'_>, former: Option<&FormerRepository>) -> Location {
     let database = view.database;
     let name = former.map(|former| &former.destination).or(database.settings.destination.as_ref());

@@ -1,4 +1,4 @@
-//! The instructions for rehearsing and guarding release commands.
+//! Builds the instructions that make a PostgreSQL primary rehearse release commands and monitor their locks.
 
 use temps_core::databases::DatabaseView;
 use temps_core::databases::migrations::{command_of, logins, open_checks};

@@ -1,4 +1,5 @@
-//! The trusted root certificates for database containers.
+//! Returns the root certificates that this machine trusts, in PEM format. Database containers use them, so
+//! that they trust the same backup bucket endpoints as the Temps server.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 

@@ -1,6 +1,6 @@
 //! Expires the Consul-style sessions that database copies have stopped renewing. Renewals are not written to
-//! the cluster's log, so each node tracks the timeouts of its own copies. The leader ends the sessions of a
-//! lost node.
+//! the cluster's log, so each node tracks the timeouts of its own copies. If a node is lost, the cluster's
+//! leader ends the sessions of that node's copies.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -9,11 +9,11 @@ use crate::sessions::SESSION_TTL;
 
 /// The `max_connections` of a database whose image was built before Temps 0.16.
 const OLD_MAX_CONNECTIONS: u64 = 200;
-/// Sizes the shared lock table. The value is high, because a dump or an import takes several locks for each
-/// table.
+/// PostgreSQL's `max_locks_per_transaction`, which sizes the shared lock table. The value is high, because a
+/// dump or an import takes several locks for each table.
 const LOCKS_PER_CONNECTION: u64 = 384;
 
-/// Returns the settings that all copies share.
+/// Returns the Patroni configuration that all copies share.
 ///
 /// The limits on connections and locks change only with an update that restarts all copies, standbys first.
 /// That is because a standby's limits must be at least as high as its primary's.
@@ -43,8 +43,9 @@ pub(crate) fn patroni_config(view: DatabaseView<'_>) -> StoredKey {
             "parameters": { "max_connections": OLD_MAX_CONNECTIONS, "max_replication_slots": 30, "wal_keep_size": "512MB" },
         },
     });
-    // Derive `modified` from the settings, because Patroni reloads its configuration only when this number
-    // changes. `failsafe_mode` is left out, because Patroni rereads it in every iteration of its loop.
+    // `modified` is the configuration's version number. Derive it from the settings, because Patroni reloads
+    // its configuration only when this number changes. `failsafe_mode` need not affect it, because Patroni
+    // rereads that setting in every iteration of its loop.
     let mut modified = 1 + u64::from(database.is_strict);
     if !view.has_old_image() {
         let wal_level = settings.parameters.get(WAL_LEVEL).map_or("replica", String::as_str);
@@ -58,8 +59,8 @@ pub(crate) fn patroni_config(view: DatabaseView<'_>) -> StoredKey {
     StoredKey { value: config.to_string(), modified, session: None }
 }
 
-/// Like [`postgres_parameters`], but adds the limits and the user's settings. Only for images of Temps 0.16
-/// or later.
+/// Like [`postgres_parameters`], but adds limits on disk and memory use, and the user's settings. Only for
+/// images of Temps 0.16 or later.
 pub(crate) fn tuned_parameters(settings: &DatabaseSettings, memory: u64, disk: u64) -> Value {
     let mut parameters = postgres_parameters(memory, disk);
     let gigabytes = |bytes: u64, max: u64| Value::from(format!("{}GB", (bytes >> 30).clamp(1, max)));
@@ -69,11 +70,12 @@ pub(crate) fn tuned_parameters(settings: &DatabaseSettings, memory: u64, disk: u
         parameters["max_wal_size"] = gigabytes(memory.saturating_mul(2).min(disk / 20), 32);
         parameters["temp_file_limit"] = gigabytes(disk / 4, 1_024);
     }
-    // PostgreSQL's default formula, but without its cap of one WAL segment.
+    // Use 1/32 of `shared_buffers`, up to 16 MB. PostgreSQL's default is the same share, but it is capped at
+    // the size of one WAL segment.
     parameters["wal_buffers"] = format!("{}MB", ((memory >> 20) / 128).clamp(1, 16)).into();
     parameters["autovacuum_work_mem"] = parameters["maintenance_work_mem"].clone();
-    // Apply the user's `*work_mem` settings only once this container has the configured memory limit, because
-    // they were validated against that limit.
+    // Apply the user's `*work_mem` settings only once this container has at least the database's configured
+    // memory. They were validated against that amount, and could exhaust a smaller container.
     let applies = |name: &str| {
         !NEED_RESTART.contains(&name) && (memory >= settings.memory || !name.ends_with("work_mem"))
     };

@@ -58,7 +58,7 @@ APP_OPTIONS = "-c search_path=pg_catalog,pg_temp -c statement_timeout=1s -c defa
 
 
 class IndexCheck:
-    """Periodically scans the primary for invalid indexes, and caches their description for the report to the node."""
+    """Periodically scans the primary for invalid indexes. The result is cached in `description`, which is reported to the node."""
 
     def __init__(self) -> None:
         self.description: str | None = None
@@ -75,13 +75,13 @@ class IndexCheck:
 
 
 def describe_invalid_indexes() -> list[str]:
-    """Returns a sentence fragment for each invalid index, such as "has the invalid index ...". Callers prepend the subject."""
+    """Describes each invalid index. Each text lacks its subject ("has the invalid index ..."), which the caller prepends."""
 
     def describe(database: str) -> Iterator[str]:
         with superuser(database) as session:
             session.connection.set_client_encoding("UTF8")
-            # Report only indexes that two queries both find. An index whose build finishes during a query can wrongly look
-            # abandoned.
+            # Run the query twice, and report only the indexes that both runs find. If an index's build finishes during one run,
+            # that run can wrongly list the index as invalid.
             if not (indexes := set(query_column(session, INVALID_INDEXES))):
                 return
             indexes &= set(query_column(session, INVALID_INDEXES))
@@ -96,9 +96,9 @@ def describe_invalid_indexes() -> list[str]:
 
 
 def describe_marks(user: str, password: str, run: str) -> list[str]:
-    """Describes the migrations that a tool has marked as failed.
+    """Describes the migrations that a migration tool has recorded as failed.
 
-    Connects as `user` and never as the superuser, because even planning a query can run functions of the table's owner.
+    Connects as `user` and never as the superuser, because even planning a query can run functions that the table's owner wrote.
     """
 
     def describe(database: str) -> Iterator[str]:

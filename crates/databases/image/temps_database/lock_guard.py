@@ -22,7 +22,8 @@ from .processes import log
 
 PREFIX = "temps_release_"
 POLL_SECONDS = 0.1
-# Do not track a migration's statements, because a later rehearsal would mistake them for the application's.
+# Settings for a release command's logins. They keep its statements out of pg_stat_statements, because a later rehearsal would
+# mistake them for the application's statements.
 SETTINGS = {"pg_stat_statements.track": "none"}
 TERMINATE = "select pg_terminate_backend(pid) from pg_stat_activity where usename = any(%s)"
 
@@ -30,7 +31,7 @@ TERMINATE = "select pg_terminate_backend(pid) from pg_stat_activity where usenam
 class LockGuard:
     """Monitors the locks of release commands (`watch`), and manages their logins (`reconcile`).
 
-    The two run in separate threads, so that a slow node or a locked catalog cannot delay the monitoring.
+    The two methods run in separate threads, so that `watch` keeps running while `reconcile` waits for the node or for a lock.
     """
 
     def __init__(self, node: Node[PostgresCopy]) -> None:
@@ -46,9 +47,9 @@ class LockGuard:
         self._node.repeat("cannot manage the logins of release commands", self.reconcile, 0.25)
 
     def watch(self, instructions: PostgresCopy) -> None:
-        """Terminates the sessions of a release command that blocks the application for too long.
+        """Terminates the sessions of a release command that blocks the application for longer than `max_blocking`.
 
-        The limit applies to each transaction, so a command may block briefly any number of times.
+        The limit applies to each of the command's transactions separately, so the command may block briefly any number of times.
         """
         if not _guards(instructions):
             return
@@ -89,8 +90,8 @@ class LockGuard:
             logins = {login["name"]: login for guard in running for login in guard["logins"]}
             with superuser() as session:
                 create_registry(session)
-                # Terminate the sessions of commands that have exited. A statement outlives its client, and could otherwise get its
-                # lock and commit long after the deployment has failed.
+                # Terminate the sessions of release commands that are no longer running. PostgreSQL keeps running a statement after
+                # its client has exited, so the statement could get its lock and commit long after the deployment has failed.
                 ended = [name for name in own_roles(session) if name.startswith(PREFIX) and name not in logins]
                 for name in ended:
                     end_sessions(session, name)
@@ -98,8 +99,8 @@ class LockGuard:
                     try:
                         ensure_login(session, name, login["password"], login["acts_as"], SETTINGS)
                     except MissingRole:
-                        # Retry on the next pass. The login's role does not exist yet, but the release command may be about to
-                        # create it.
+                        # Retry on the next call. The role that this login acts as does not exist yet, but the release command may
+                        # be about to create it.
                         wanted = None
                 for guard in guards:
                     if guard not in running:

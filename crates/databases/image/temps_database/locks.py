@@ -9,8 +9,8 @@ from psycopg2.extensions import cursor
 from .postgres import query, superuser
 
 MAX_TRANSACTIONS = 5
-# Finds the sessions that block the application. Ignores waits of vacuum, ANALYZE and concurrent index builds, which delay no
-# request, and waits for advisory locks, which are intentional.
+# Finds the sessions of the given logins that block the application. Two kinds of lock wait are ignored. Waits by VACUUM, ANALYZE
+# and concurrent index builds delay no request. Waits for advisory locks are intentional.
 BLOCKERS = """
 select blocker.usename::text, blocker.pid, blocker.xact_start::text, array_agg(distinct waiter.pid),
     greatest(extract(epoch from now() - greatest(min(coalesce(request.waitstart, now())), blocker.xact_start)), 0)::float
@@ -30,15 +30,16 @@ select namesend(datname), relation from pg_locks join pg_database on pg_database
 where pid = any(%s) and relation is not null and (not granted or mode <> 'AccessShareLock')
 order by granted, locktype <> 'tuple', relation limit 1
 """
-# The columns that describe a transaction. Names and statements are escaped, because other databases can have any encoding.
+# The columns of pg_stat_activity that describe a transaction. The user name and the query are escaped, because they may come from a
+# database with a different encoding.
 TRANSACTION = """pid, coalesce(encode(namesend(usename), 'escape'), backend_type), application_name, state,
     extract(epoch from now() - xact_start)::int, encode(textsend(query), 'escape')"""
 BLOCKING_TRANSACTIONS = f"""
 select {TRANSACTION} from unnest(pg_blocking_pids(%s)) as blocking(pid) left join pg_stat_activity using (pid)
 order by xact_start limit {MAX_TRANSACTIONS}
 """
-# Finds old transactions that have locked a user's table, because only those can block a migration. OIDs below 16384 belong to
-# PostgreSQL itself.
+# Finds long-running transactions that hold a lock on an application table, because only those can block a migration. Tables with
+# OIDs below 16384 belong to PostgreSQL itself.
 OLD_TRANSACTIONS = f"""
 select {TRANSACTION} from pg_stat_activity
 where backend_type = 'client backend' and xact_start < now() - make_interval(secs => %s)

@@ -1,7 +1,9 @@
 """Manages the roles that Temps owns, including logins that switch to another role when they connect ("act as" that role).
 
-The table `temps_access.roles` lists the roles that Temps owns, because the application can create a role with any name. All
-functions take a superuser session in the database `postgres`, and write only if something needs to change.
+The table `temps_access.roles` lists the roles that Temps owns. A name does not prove ownership, because the application can create
+a role with any name.
+
+All functions take a superuser session in the database `postgres`, and write only if something needs to change.
 """
 
 import base64
@@ -29,7 +31,7 @@ EXPIRED_EXPORT_LOGINS = """
 
 
 class MissingRole(Failure):
-    """The application has no role of that name."""
+    """Raised when a login should act as a role that the application has not created."""
 
 
 def execute(session: cursor, statement: str, *names: str) -> None:
@@ -51,7 +53,7 @@ def create_registry(session: cursor) -> None:
 
 
 def own_roles(session: cursor) -> dict[str, str | None]:
-    """Maps each of our roles to the role that it acts as, if any."""
+    """Maps each role that Temps owns to the role that it acts as, if any."""
     session.execute(
         "select own.rolname, other.rolname from temps_access.roles join pg_authid own on own.oid = role"
         " left join pg_authid other on other.oid = acts_as"
@@ -78,10 +80,10 @@ def ensure_role(session: cursor, name: str) -> None:
 def ensure_login(
     session: cursor, name: str, password: str, role: str, settings: Mapping[str, str] | None = None, groups: Sequence[str] = ()
 ) -> None:
-    """Creates or updates a login whose sessions run as `role`, even after RESET ROLE or DISCARD ALL.
+    """Creates or updates the login `name`, whose sessions run as `role` even after RESET ROLE or DISCARD ALL.
 
-    The login gets the `ALTER ROLE ... SET` settings of `role`, overridden by `settings`, and is also a member of `groups`. If
-    `role` is itself a login that acts as another role, the new login acts as that other role.
+    The login inherits the `ALTER ROLE ... SET` settings of `role`, with `settings` taking precedence. It also becomes a member of
+    `groups`. If `role` is itself a login that acts as a third role, the login `name` acts as that third role.
     """
     ensure_role(session, name)
     with _transaction(session):
@@ -177,7 +179,7 @@ def add_to_groups(session: cursor, name: str, groups: Sequence[str]) -> None:
 
 
 def _groups(session: cursor, name: str) -> set[str]:
-    """Returns the groups to which the superuser has added the role `name`."""
+    """Returns the roles that the superuser has granted to the role `name`."""
     session.execute(
         "select pg_get_userbyid(roleid) from pg_auth_members where member = quote_ident(%s)::regrole and grantor = 10", [name]
     )
@@ -185,9 +187,10 @@ def _groups(session: cursor, name: str) -> set[str]:
 
 
 def _copy_settings(session: cursor, source: str, target: str, forced: Mapping[str, str]) -> None:
-    """Copies one role's settings to another, directly in the catalog.
+    """Copies one role's settings to another, and overrides them with `forced`.
 
-    ALTER ROLE would quote lists a second time, and would validate the application's values as the superuser.
+    Writes directly to the catalog, because ALTER ROLE has two problems. It would quote list values a second time, and it would
+    validate values that the application chose with the superuser's privileges.
     """
 
     def read(role: str) -> dict[int, list[str]]:
@@ -208,7 +211,7 @@ def _copy_settings(session: cursor, source: str, target: str, forced: Mapping[st
 def has_password(session: cursor, name: str, password: str) -> bool:
     """Whether a login still has this password.
 
-    An application instance can change its login's password, which would lock out all other users of that login.
+    The check is needed because an application can change its own login's password, which locks out the login's other clients.
     """
     session.execute("select coalesce(max(rolpassword), '') from pg_authid where rolname = %s and rolcanlogin", [name])
     stored: str = session.fetchall()[0][0]
@@ -223,7 +226,7 @@ def set_password(session: cursor, name: str, password: str) -> None:
 
 @functools.lru_cache(maxsize=512)
 def _scram_secret(password: str, salt: bytes) -> str:
-    """Computes a SCRAM secret (RFC 5803). libpq cannot do this for a given salt."""
+    """Computes a SCRAM secret (RFC 5803). Does not use libpq's function, because that does not let the caller choose the salt."""
     salted = hashlib.pbkdf2_hmac("sha256", password.encode(), salt, SCRAM_ITERATIONS)
     client_key, server_key = (hmac.digest(salted, label, "sha256") for label in (b"Client Key", b"Server Key"))
     parts = (base64.b64encode(part).decode() for part in (salt, hashlib.sha256(client_key).digest(), server_key))

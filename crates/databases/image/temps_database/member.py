@@ -92,7 +92,7 @@ def watch_resources(node: Node[PostgresCopy], memory: MemoryGuard) -> Shortages:
     memory.start()
     repeat("cannot limit temporary files", protect_disk, lambda: time.sleep(0.25))
     node.repeat("cannot check for shortages", shortages.step, 3)
-    # Poll often, so that the report arrives before the failover that the OOM kill causes.
+    # Poll often, so that the cluster learns of an OOM kill before the resulting failover begins.
     node.repeat("cannot report OOM kills", shortages.report_oom_kills, 0.2)
     activity.serve(token().partition(".")[2], memory)
     return shortages
@@ -204,9 +204,10 @@ def discard_data() -> None:
 
 
 def has_primary_stepped_down(instructions: PostgresCopy) -> bool:
-    """Asks the recorded primary whether it has become a standby. Used when the primary's node cannot report to the cluster.
+    """Whether the copy that the cluster has recorded as the primary now says that it is a standby.
 
-    Returns False if the primary is down. That case is detected separately, because this standby stops streaming.
+    Called on a standby, when the primary's node cannot report to the cluster. Returns False if the primary is down. The cluster
+    detects that case separately, because this standby then stops streaming.
     """
     return bool(ask_primary(instructions, "select pg_catalog.pg_is_in_recovery()"))
 

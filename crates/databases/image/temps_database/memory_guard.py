@@ -1,8 +1,10 @@
-"""Keeps the sessions within the container's memory limit, because an OOM kill of one session stops all of PostgreSQL.
+"""Keeps PostgreSQL's sessions within the container's memory limit, because an OOM kill of one session stops all of PostgreSQL.
 
 Each session may allocate up to the free memory minus a reserve. Beyond that, it gets an `out of memory` error. If several sessions
-together exceed the limit, the largest are terminated. They are not merely cancelled, because PostgreSQL reports a commit as
-successful if its wait for the standby is cancelled.
+together use too much, the largest are terminated.
+
+Cancelling their statements instead would be unsafe. If a commit is cancelled while it waits for the standby, PostgreSQL reports
+success, and a failover could then lose that commit.
 """
 
 import contextlib
@@ -23,7 +25,8 @@ MIN_ALLOWANCE = 16 << 20
 BYTES_PER_SECOND = (os.cpu_count() or 1) * (4 << 30)
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.005, 0.1
 SCAN_SECONDS = 5
-# Matches the process titles of client sessions and workers. Replication, the superuser and background processes are not limited.
+# Matches the process titles of the sessions whose memory is limited: client sessions and their workers. It does not match
+# replication, superuser sessions or background processes.
 SESSION_TITLE = re.compile(rb"postgres: (?:temps: )?+(?!postgres |walsender replicator ).*(?:\(\d+\)|\[local\]| worker)")
 STATUS_FIELD = re.compile(rb"\n(PPid|VmPTE):\s+(\d+)")
 
@@ -85,7 +88,7 @@ class Children:
         status = dict(STATUS_FIELD.findall(_read(pid, "status")))
         if int(status[b"PPid"]) != self.postmaster:
             self._is_session[pid] = False
-        # A new process has no title yet, so it stays unclassified until a later pass.
+        # A newly forked child has not set its title yet. It stays unclassified until a later call finds the title.
         elif (title := _read(pid, "cmdline")).startswith(b"postgres: "):
             self.page_tables[pid] = int(status[b"VmPTE"]) << 10
             self._is_session[pid] = bool(SESSION_TITLE.match(title))
@@ -120,7 +123,8 @@ class MemoryGuard:
         self.used = cgroup.usage() + self._page_tables
         # Recompute the limits only if the total usage has changed noticeably.
         has_changed = abs(self.used - self._used_at_scan) > self.reserve // 8
-        # Postpone the slow full scan while the usage is changing.
+        # While the usage is changing, postpone the slow rescan of all processes by up to SCAN_SECONDS, so that the guard reacts
+        # quickly.
         is_due = time.monotonic() >= self._next_scan + (SCAN_SECONDS if has_changed else 0)
         if is_due or has_changed and find_postmaster() != self._children.postmaster:
             self._children, self._next_scan = Children(), time.monotonic() + SCAN_SECONDS
@@ -155,13 +159,13 @@ class MemoryGuard:
             _set_limit(pid, None)
 
     def _terminate(self, sizes: dict[int, int], growth: dict[int, int], needed: int) -> None:
-        # Terminate small sessions only if all sessions together use over a quarter of the memory limit. If they use less, another
-        # program is causing the shortage.
+        # Terminate small sessions only if all sessions together use over a quarter of the memory limit. If they use less, the
+        # shortage is caused by something other than the sessions.
         is_crowded, victims = sum(sizes.values()) > self.limit // 4, []
         for pid, size in sizes.items():
             is_large = size > MIN_ALLOWANCE
-            # Also terminate any large session that is still growing. Its limit does not stop it from touching memory that it has
-            # already allocated, so it could exhaust the memory before the terminated sessions exit.
+            # Even once enough memory will be freed, terminate any large session that is still growing. RLIMIT_DATA does not stop it
+            # from filling pages that it has already allocated, so it could exhaust the memory before the other sessions exit.
             if needed > 0 and (is_large or is_crowded) or is_large and growth[pid]:
                 needed -= size
                 if pid not in self._terminated:

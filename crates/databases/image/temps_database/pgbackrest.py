@@ -26,11 +26,11 @@ REPOSITORY_PORT = 8433
 MARKER_FILE = "restorable.json"
 # What precedes the 32 bytes of an Ed25519 key in PKCS #8.
 KEY_PREFIX = "302e020100300506032b657004220420"
-# Text in pgBackRest's output that means another process holds its lock. The first appears for a local lock. The second appears for
-# a lock on the primary, in a warning next to the error "unable to find primary".
+# Strings in pgBackRest's output that mean that another process holds pgBackRest's lock. The first appears if the lock is in this
+# container. The second appears if it is on the primary, in a warning next to the error "unable to find primary".
 LOCK_ERRORS = ("ERROR: [050]", "[LockAcquireError]")
 LOCK_WAIT_SECONDS = 60
-# How long a backup waits for its WAL, which may be queued behind a bulk write.
+# How long a backup waits for its WAL to be archived. It is long, because the WAL of a bulk write may be ahead in the queue.
 ARCHIVE_WAIT_SECONDS = 600
 
 
@@ -101,7 +101,7 @@ def _write(path: Path, options: Json, host: Json | None = None) -> None:
     logging = {"log-level-file": "off", "log-level-console": "off", "log-level-stderr": "warn", "log-timestamp": "n"}
     stanza = {"pg1-path": DATA, "pg1-socket-path": RUN_DIR, "pg1-user": "postgres", **(host or {})}
     lines = []
-    # Prefetching uses a separate lock path, so that a restore test does not block archiving.
+    # Give WAL prefetching its own lock path, so that a restore test does not hold the lock that WAL archiving needs.
     prefetch = {"archive-async": "y", "process-max": PREFETCH_PROCESSES, "lock-path": PREFETCH_DIR, "spool-path": PREFETCH_DIR}
     sections = {"global": common | logging | options, "global:archive-get": prefetch, "main": stanza}
     for name, section in sections.items():
@@ -160,7 +160,7 @@ def list_backups() -> list[Backup]:
 def create_stanza(has_backups: bool = False) -> None:
     """Creates the stanza, pgBackRest's record of the database in the repository. Idempotent.
 
-    This needs the archiving lock, so it waits for any running WAL upload, and new uploads fail until it has finished.
+    This takes the same lock as WAL archiving. It therefore waits for any running WAL upload, and new uploads fail until it is done.
     """
     deadline = time.monotonic() + LOCK_WAIT_SECONDS
     while True:
@@ -169,7 +169,7 @@ def create_stanza(has_backups: bool = False) -> None:
             return
         except Failure as error:
             is_locked = any(code in str(error) for code in LOCK_ERRORS)
-            # Do not wait for the lock if backups exist, because then the stanza exists too. The wait could time out, since
+            # If backups exist, the stanza exists too, so return instead of waiting for the lock. Waiting could time out, because
             # archiving holds the lock almost constantly while there is a WAL backlog.
             if is_locked and has_backups:
                 return
@@ -188,7 +188,10 @@ def expire(keep_days: int) -> None:
 
 
 def _retention(days: int) -> tuple[str, str]:
-    """Returns the options that keep enough to restore any moment of the last `days` days. The last full backup is always kept."""
+    """Returns the retention options that allow a restore to any moment of the last `days` days.
+
+    The newest full backup is always kept.
+    """
     return "--repo1-retention-full-type=time", f"--repo1-retention-full={days}"
 
 

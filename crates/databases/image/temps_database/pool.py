@@ -19,14 +19,14 @@ from .postgres import APP
 from .processes import RUN_DIR, Failure, log, run, supervise, write_atomically
 
 PORT = 6432
-# Pool size for read-only logins. It is small, so that slow reports cannot use up the application's connections.
+# Pool size for read-only logins. It is small, so that slow reporting queries cannot use up the application's connections.
 READER_POOL_SIZE = 8
 # The pool resumes by itself after this time, in case the cluster has lost its quorum.
 MAX_PAUSE_SECONDS = 40
 ADMIN = ["psql", "--no-psqlrc", "--quiet", f"--port={PORT}", "--username=pgbouncer", "pgbouncer", "--command"]
 CONFIG_FILE = RUN_DIR / "pgbouncer.ini"
-# Drops prepared statements after each transaction, so that they cannot go stale after a schema change. PgBouncer shares prepared
-# statements between clients, and PostgreSQL rejects a prepared statement whose result columns have changed.
+# SQL that the pool runs after each transaction, to drop prepared statements. Without it, they could break after a schema change:
+# PgBouncer shares them between clients, and PostgreSQL rejects a prepared statement whose result columns have changed.
 DROP_STATEMENTS = "deallocate all"
 # Resets a session. Avoids DISCARD ALL, because that would also drop the cached plans of functions and silently release a
 # migration's advisory lock.
@@ -115,8 +115,8 @@ class Pool:
                 self._must_reconnect |= files[CONFIG_FILE] != self._applied[CONFIG_FILE]
                 self._applied = files
             if self._must_reconnect:
-                # Postpone RECONNECT while a server connection is logging in. It would abort the login, and PgBouncer would treat
-                # that as a failure and disconnect its clients.
+                # Postpone RECONNECT while PgBouncer is logging in to PostgreSQL. RECONNECT would abort that login, and PgBouncer
+                # would treat this as a login failure and disconnect its clients.
                 console.execute("show servers")
                 if all(row["state"] != "new" for row in console):
                     console.execute("reconnect")
@@ -129,9 +129,9 @@ class Pool:
             self._known_users = users
 
     def _render(self, instructions: PoolInstructions) -> dict[Path, str]:
-        # For databases linked before Temps 0.16, send no reset query until a client has used named prepared statements. A reset
-        # query would break Go's lib/pq, because it drops the unnamed statement that lib/pq prepares in one transaction and runs in
-        # the next.
+        # Choose the query that PgBouncer runs after each transaction. `resets_sessions` is off for databases that were linked
+        # before Temps 0.16, and they get no such query until a client has used named prepared statements. Any query would break
+        # Go's lib/pq, by dropping the unnamed statement that lib/pq prepares in one transaction and runs in the next.
         reset = DROP_STATEMENTS if self._has_named_statements else ""
         reset = RESET_SESSION if instructions.get("resets_sessions") else reset
         limits = "".join(f"max_{scope}_connections = {instructions.get('connections', 50)}\n" for scope in ("db", "user"))

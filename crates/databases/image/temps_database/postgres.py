@@ -35,8 +35,8 @@ def open_session(dsn: str = "", **parameters: Any) -> Iterator[cursor]:
 def superuser(database: str = "postgres") -> contextlib.AbstractContextManager[cursor]:
     """Opens a superuser session. Its commits do not wait for a standby, and its search_path excludes the application's schemas."""
     options = f"-c search_path=pg_catalog,pg_temp -c synchronous_commit=local -c lock_timeout={LOCK_TIMEOUT}"
-    # Hide this session's statements, because the application can read all statistics. Also override the defaults that the
-    # application can set for its databases.
+    # Hide this session's statements from the statistics views, because the application can read those views. Also override `role`
+    # and read-only mode, for which the application can set defaults on its databases.
     options += " -c track_activities=off -c pg_stat_statements.track=none -c role=none -c default_transaction_read_only=off"
     return open_session(dbname=database, options=options, connect_timeout=5)
 
@@ -96,7 +96,7 @@ def private_server(directory: Path) -> Iterator[None]:
     """Runs PostgreSQL without a port and without archiving. Yields when any recovery has finished."""
     (directory / "pg_hba.conf").write_text("local all postgres trust\n")
     settings = ["listen_addresses=", f"unix_socket_directories={RUN_DIR}", "hot_standby=off", "log_line_prefix="]
-    # Disable logical replication, because a restored subscription would consume changes that are meant for the original.
+    # Disable logical replication, because a restored subscription would consume changes that are meant for the original database.
     settings.append("max_logical_replication_workers=0")
     log_path = RUN_DIR / "private-server.log"
     with log_path.open("w") as output:

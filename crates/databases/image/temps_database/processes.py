@@ -24,7 +24,8 @@ class Failure(Exception):
     """An error whose text is meant for users."""
 
 
-# UnicodeError is expected, because shared catalogs can contain text from databases with any encoding.
+# The errors that can occur in normal operation. They include UnicodeError, because shared catalogs can contain text from databases
+# with any encoding.
 EXPECTED_ERRORS: tuple[type[Exception], ...] = (Failure, OSError, HTTPException, UnicodeError)
 # psycopg2 is optional, because the Valkey image does not have it.
 with contextlib.suppress(ModuleNotFoundError):
@@ -34,7 +35,7 @@ with contextlib.suppress(ModuleNotFoundError):
 
 
 def dispatch(commands: dict[str, Callable[[], None]]) -> None:
-    """Runs the command that the program's argument names."""
+    """Runs the entry of `commands` that is named by the first command-line argument."""
     try:
         commands[sys.argv[1]]()
     except EXPECTED_ERRORS as error:
@@ -88,8 +89,7 @@ def background(work: Callable[[], object]) -> None:
 def repeat(name: str, step: Callable[[], None], pause: Callable[[], object]) -> None:
     """Calls `step` in a loop in a background thread. Consecutive identical errors are logged only once.
 
-    Catches even unexpected exceptions, because steps read data that the application controls, and such data must not be able to
-    crash the container.
+    Catches even unexpected exceptions, so that data which the application controls cannot crash the container.
     """
 
     def loop() -> None:

@@ -1,4 +1,4 @@
-"""Notices when a copy is short of memory, connections or disk space, archives too slowly, or no longer follows an import."""
+"""Detects shortages of memory, connections and disk space on a copy. Also detects slow WAL archiving and stalled imports."""
 
 import contextlib
 import os
@@ -21,8 +21,8 @@ from .processes import VOLUME, log
 HOLD_SECONDS = 5
 MAX_ARCHIVE_DELAY_SECONDS = 120
 MAX_IMPORT_STALL_SECONDS = 120
-# Finds stalled import subscriptions: those with no worker that has been connected for the given number of seconds. Checking that a
-# worker exists is not enough, because PostgreSQL keeps restarting a failing worker.
+# Finds stalled import subscriptions. A subscription is stalled unless one of its workers has stayed connected for the given number
+# of seconds. Merely having a worker is not enough, because PostgreSQL keeps restarting a worker that fails.
 STALLED_IMPORT = """
     select from pg_stat_subscription left join pg_stat_activity using (pid) where starts_with(subname, 'temps_import_')
     group by subid having bool_or(received_lsn is not null and backend_start < now() - make_interval(secs => %s)) is not true"""
@@ -58,8 +58,8 @@ class Shortages:
     def _track(self, name: Shortage, level: float) -> None:
         """Records when a shortage begins and ends.
 
-        It begins when `level` reaches 1. Once reported, it ends only when `level` falls below 0.85, so that the report does not
-        flap.
+        `level` is the current value divided by its threshold, so the shortage begins at 1. Once reported, the shortage ends only
+        below 0.85, so that the report does not flap.
         """
         if level >= (0.85 if name in self.current() else 1):
             self._began_at.setdefault(name, time.monotonic())
@@ -88,8 +88,8 @@ def protect_disk() -> None:
             if owner := re.search(r"/pgsql_tmp(\d+)", str(path)):
                 sizes[int(owner[1])] += path.stat().st_size
     sessions = sizes.keys() & Children().measure_sessions().keys() if sizes else set()
-    # Terminate a session only if the temporary files exceed half of the free space. This lets small sorts keep working on a disk
-    # that is nearly full for other reasons.
+    # Terminate a session only if all temporary files together are larger than half of the remaining free space. This lets small
+    # sorts keep working on a disk that is nearly full for other reasons.
     if sessions and sizes.total() > free // 2:
         pid = max(sessions, key=sizes.__getitem__)
         log(f"the disk is filling up; terminating session {pid}, which has {sizes[pid] >> 20} MiB of temporary files")

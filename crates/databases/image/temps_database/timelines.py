@@ -1,4 +1,4 @@
-"""Prevents and detects the reuse of a timeline number by a promotion. Works together with bin/reserve-timelines."""
+"""Keeps a promoted standby from reusing a timeline number, and detects past reuse. Works together with bin/reserve-timelines."""
 
 from .contract import PostgresCopy
 from .postgres import DATA, ask_primary
@@ -12,9 +12,10 @@ def save_newest(instructions: PostgresCopy) -> None:
 
 
 def has_reused_timeline(instructions: PostgresCopy) -> bool:
-    """Whether this copy and the primary have different histories for the same timeline number, which Temps 0.16 could cause.
+    """Whether this copy and the primary have different histories for the same timeline number.
 
-    Such a copy must be cloned again. It can never follow the primary, and neither Patroni nor pg_rewind notices the difference.
+    A promotion under Temps 0.16 could cause this. Such a copy must be cloned again: it can never replicate from the primary, and
+    neither Patroni nor pg_rewind detects the problem.
     """
     newest = max(DATA.glob("pg_wal/*.history"), default=None)
     if not newest or instructions["primary"] in (None, instructions["name"]):

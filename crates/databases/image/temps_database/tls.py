@@ -1,4 +1,7 @@
-"""The self-signed certificate for clients that insist on TLS. The edge proxies already encrypt traffic between machines."""
+"""Creates a self-signed certificate for clients that require TLS.
+
+Other clients need no TLS, because the edge proxies already encrypt traffic between machines.
+"""
 
 import os
 

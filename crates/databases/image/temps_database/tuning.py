@@ -7,8 +7,8 @@ from .node import is_primary
 from .postgres import APP, query_row, request_restart, superuser
 from .processes import log
 
-# Settings that the application may change, although by default only a superuser can. They affect only the log, the statistics, and
-# the session's own triggers.
+# Superuser-only settings that the application is granted permission to change. This is safe, because they affect only the log, the
+# statistics, and the session's own triggers.
 GRANTED = (
     "auto_explain.log_analyze",
     "auto_explain.log_buffers",
@@ -23,8 +23,8 @@ GRANTED = (
     "track_functions",
     "track_io_timing",
 )
-# Settings for the superuser's role, which take precedence over the settings of the server and its databases. They keep a user's
-# setting from interrupting a backup or a rewind, and from logging a statement that contains a password.
+# Settings for the superuser's role, which take precedence over the settings of the server and its databases. With them, a timeout
+# that a user sets cannot interrupt a backup or a rewind, and a user's logging settings cannot log a statement with a password.
 SUPERUSER_SETTINGS = {
     "log_statement": "none",
     "log_min_duration_statement": "-1",

@@ -1,4 +1,4 @@
-"""The record of the current import. It is a row in the database `postgres`, so it survives a failover."""
+"""Stores the state of the current import. The record is a row in the database `postgres`, so it survives a failover."""
 
 import dataclasses
 import enum
@@ -11,7 +11,8 @@ from psycopg2.extensions import cursor
 from ..postgres import query, query_column, superuser
 from .sessions import unlogged_superuser
 
-# Enable row-level security without any policy, so that even members of `pg_read_all_data` cannot read the source's password.
+# Creates the tables for the import's record. They have row-level security without any policy, so that even members of
+# `pg_read_all_data` cannot read the source database's password.
 CREATE_TABLE = """
     create schema temps_import;
     create table temps_import.state (stage text, details json);
@@ -20,7 +21,8 @@ CREATE_TABLE = """
     create table temps_import.unreleased (like temps_import.state);
     alter table temps_import.unreleased enable row level security"""
 # Saves the import's record. If this overwrites an earlier import whose replication slot may still exist, the old record is first
-# copied to `unreleased` for later cleanup. A record keeps the source's password until its slot is dropped.
+# copied to `unreleased` for later cleanup. Such a record is recognized by the source's password, which is erased once the slot has
+# been dropped.
 SAVE = """
     insert into temps_import.unreleased
         select * from temps_import.state where details->>'name' <> %s and details->'source'->'password' is not null;
@@ -36,14 +38,15 @@ class Stage(enum.StrEnum):
     FOLLOWING = "following"
     # A cutover is in progress, so writes to the source may be blocked.
     CUTTING_OVER = "cutting-over"
-    # SWAPPED and ABANDONED both mean that the import has ended, but still needs cleanup.
+    # The import has ended, but still needs cleanup. SWAPPED: the staging database has replaced `app`. ABANDONED: the import failed
+    # or was cancelled.
     SWAPPED = "swapped"
     ABANDONED = "abandoned"
-    # A cutover is complete.
+    # The cutover is complete, and its cleanup has finished.
     MOVED = "moved"
 
 
-# The stages in which the import has a subscription to its source.
+# The stages in which the import has a logical replication subscription to the source database.
 FOLLOWED = (Stage.FOLLOWING, Stage.CUTTING_OVER)
 
 
@@ -59,16 +62,16 @@ class State:
     allows_stale: bool = False
     forced_promotions: int = 0
     forced_tables: list[str] = field(default_factory=list)
-    # Used to detect schema changes on the source. Both map a digest to a description for error messages: `statements` for each
-    # dumped statement, and `tables` for each table's catalog entries.
+    # These two fields are used to detect schema changes on the source. Each maps a digest to a description for error messages.
+    # `statements` has a digest of each statement in the schema dump, and `tables` has a digest of each table's catalog entries.
     statements: dict[str, str] = field(default_factory=dict)
     tables: dict[str, str] = field(default_factory=dict)
 
     def save(self, stage: Stage) -> None:
         """Saves the record, and waits until the synchronous standby has received it and all earlier writes.
 
-        Does not wait when saving ABANDONED or NONE, because losing those in a failover is safe: either the cleanup runs again, or
-        the import detects that its slot is gone.
+        Does not wait when saving ABANDONED or NONE, because it is safe to lose that write in a failover. The new primary then
+        repeats the cleanup, or detects that the import's replication slot is gone.
         """
         self.stage = stage
         with unlogged_superuser() as session:
@@ -104,7 +107,10 @@ def mark_released(name: str) -> None:
 
 
 def end_writers() -> None:
-    """Terminates sessions that lock the record. An interrupted import's commit holds that lock while it waits for a standby."""
+    """Terminates the sessions that are writing the record.
+
+    An interrupted import can otherwise keep the record locked, because its commit may still be waiting for a standby.
+    """
     with superuser() as session:
         session.execute(END_WRITERS)
 

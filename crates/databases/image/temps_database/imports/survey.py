@@ -1,4 +1,7 @@
-"""Inspects the source for data that logical replication would miss, and for tables whose writes it would break."""
+"""Checks whether a source database can be imported with logical replication.
+
+Finds data that would not be replicated, and tables on which replication would make the source's writes fail.
+"""
 
 import hashlib
 from typing import NamedTuple
@@ -18,8 +21,9 @@ from .source import Source
 from .state import State
 
 MIN_VERSION = 130000
-# The digest includes the row versions of the columns' catalog entries, to detect ALTER COLUMN ... USING. That statement changes
-# values without replicating them, and may leave the schema unchanged.
+# Lists the source's tables, each with a digest that is used to detect schema changes. The digest includes the `xmin` of each
+# column's catalog row, to detect ALTER COLUMN ... USING. That statement rewrites values without replicating them, and may leave the
+# table's definition unchanged.
 TABLES = """
     select nspname, relname, c.oid, c.oid::regclass::text, relkind, relpersistence = 'u', pg_has_role(relowner, 'usage'),
         relreplident <> 'n' and exists (select from pg_index where indrelid = c.oid and indisvalid and indimmediate

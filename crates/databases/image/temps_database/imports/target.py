@@ -1,4 +1,8 @@
-"""Checks and loads a dump: into a staging database if `app` is empty, and otherwise into `app` in one transaction."""
+"""Checks a dump, and loads it into the application's database, `app`.
+
+If `app` is empty and the dump can be split across transactions, it is loaded into a staging database that then replaces `app`.
+Otherwise, it is loaded directly into `app`, in one transaction.
+"""
 
 import contextlib
 import os
@@ -41,9 +45,10 @@ class Target:
         return self.is_empty and plan.is_divisible
 
     def check(self, plan: Plan) -> list[str]:
-        """Returns all obstacles that do not depend on the rows."""
-        # Decide whether to abort the check when its locks conflict with the application's. That is unnecessary in the staging
-        # database, which the application does not use, and just before a load, which takes the same locks anyway.
+        """Runs the dump's statements without table data, and returns the problems that would prevent the import."""
+        # `gives_way` aborts the check if its locks conflict with the application's. It is off in a staging database, which the
+        # application does not use. It is also off if the real load follows immediately, because the load takes the same locks
+        # anyway.
         precedes_load = self._may_load_in_place and plan.is_divisible and not plan.obstacles
         gives_way = not (self.is_staged(plan) or precedes_load)
         try:
@@ -73,8 +78,8 @@ class Target:
         except Failure as failure:
             if plan.is_divisible:
                 raise
-            # Run the failed script again without table data, to list any further errors. It could not be checked this way before
-            # the load, because a valid script may have statements that fail without its data.
+            # Run the failed script again without table data, to list any further errors. This check was skipped before the load,
+            # because it could have rejected a valid script whose statements depend on the data.
             first = str(failure)
             refuse([first, *(text for text in self.check(plan) if text.splitlines()[0] != first.splitlines()[0])])
 
@@ -92,9 +97,9 @@ class Target:
 
     @contextlib.contextmanager
     def _open(self, plan: Plan) -> Iterator[cursor]:
-        """Yields a session in a new staging database, or in `app` with an open transaction.
+        """Yields a session for loading the dump, after creating the roles that the dump needs.
 
-        Creates the plan's missing roles first.
+        For a staged import, the session is in a new staging database. Otherwise, it is in `app` and has an open transaction.
         """
         with application(APP) as session:
             existing = query_column(session, "select rolname from pg_roles")

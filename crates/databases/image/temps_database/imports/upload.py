@@ -17,7 +17,7 @@ FIRST_PREVIEW_BYTES = 1 << 20
 def receive(chunks: Iterator[bytes], preview: Callable[[Path], None]) -> Path:
     """Stores the dump, decompresses it, converts UTF-16 to UTF-8, and returns its path.
 
-    Calls `preview` each time the received size has doubled.
+    Calls `preview` with the partial file each time its size has doubled, so that the caller can check the dump early.
     """
     with progress("Uploading", lambda: megabytes(UPLOAD.stat().st_size)):
         with UPLOAD.open("wb") as file:

@@ -1,1 +1,1 @@
-"""Tries a release command on a copy of the schema before it runs. See docs/design/migrations.md."""
+"""Rehearses a release command on a copy of the schema, before the command runs for real. See docs/design/migrations.md."""

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from psycopg2.extensions import cursor
 
-# In each group, a type can hold all values of the types before it.
+# Groups of types, each ordered from narrowest to widest. A type can hold all values of the earlier types in its group.
 WIDER_TYPES = (("smallint", "integer", "bigint"), ("real", "double precision"), ("cidr", "inet"))
 TEXT_TYPES = {"text", "character varying"}
 # Types whose modifier is a maximum length or precision.

@@ -1,4 +1,4 @@
-"""Finds the statements that have run since an environment's live release took over."""
+"""Finds the SQL statements that the application has run since an environment's current release went live."""
 
 import time
 from dataclasses import dataclass
@@ -17,9 +17,10 @@ class Statement:
     database: str
     role: str
     text: str
-    # Whether the application has probably replaced the `*` in this text with a column list. pg_stat_statements counts `SELECT *`
-    # and the equivalent column list in one entry, and keeps the text that it saw first. After a column is added, a real `SELECT *`
-    # gets a new entry. So if only the old entry still gets calls, those calls must use the column list.
+    # Whether the application has probably replaced the `SELECT *` in `text` with an explicit column list.
+    #
+    # pg_stat_statements counts both forms in one entry, and keeps the text that it saw first. Once a column is added to the table,
+    # a real `SELECT *` gets a new entry. If only the old entry still gets calls, they must come from the explicit list.
     is_superseded: bool
 
 
@@ -27,8 +28,8 @@ class Statement:
 class Period:
     marker: int | None
     baseline: Json
-    # The keys of the live release's statements, saved when a second release begins to serve requests. None while only one release
-    # is serving.
+    # The pg_stat_statements entries (see KEY) that the live release had used before a second release began to serve requests. None
+    # while only one release is serving.
     before_mixing: set[str] | None = None
 
 
@@ -55,7 +56,8 @@ class History:
             elif period.before_mixing is None:
                 period.before_mixing = {key for key, count in calls if count > period.baseline["calls"].get(key, 0)}
             else:
-                # The second release was rolled back. Move the baseline forward, so that the statements it introduced are ignored.
+                # The second release was rolled back. For each statement that it introduced, set the baseline to the current call
+                # count, so that the statement does not count as used by the live release.
                 others = {key: count for key, count in calls if key not in period.before_mixing}
                 self._periods[name] = Period(marker, period.baseline | {"calls": others})
 
@@ -64,7 +66,10 @@ class History:
 
 
 def statements_since(baseline: Json) -> tuple[list[Statement], bool]:
-    """Returns the statements that have run since the baseline, most frequent first, and whether any entries were evicted."""
+    """Returns the statements that have run since the baseline, most frequent first.
+
+    Also returns whether pg_stat_statements has evicted entries since then, in which case the list may be incomplete.
+    """
     counters = _read_counters()
     keys = [key for key, count in counters["calls"].items() if count > baseline["calls"].get(key, 0)]
     with superuser() as session:

@@ -1,4 +1,6 @@
-"""Checks the statements from pg_stat_statements on the scratch server, by analysing and planning them without executing them.
+"""Checks whether the application's statements are valid on the rehearsal's scratch server.
+
+The statements come from pg_stat_statements. PostgreSQL analyses and plans them, but does not execute them.
 
 pg_stat_statements replaces values with parameters such as $1, and does not record their types. Each parameter is first replaced
 with an untyped NULL, which works nearly everywhere. If PostgreSQL rejects the statement, other stand-in values are tried for the
@@ -19,7 +21,8 @@ from .scratch import SESSION_OPTIONS
 from .tree import Usage, read_usage
 
 OPTIONS = f"{SESSION_OPTIONS} -c client_min_messages=log -c debug_pretty_print=off"
-# Splits SQL into tokens. Nesting is not tracked, so a nested comment is taken to extend to the end of the last comment.
+# Splits SQL into tokens. It cannot count nested /* */ comments, so it assumes that a nested comment ends at the last `*/` in the
+# text.
 TOKEN = re.compile(
     r"""(?P<comment>--[^\n]*|/\*(?:(?!/\*).)*?\*/|/\*.*\*/|/\*.*)
       | (?P<parameter>\$\d+)
@@ -29,7 +32,7 @@ TOKEN = re.compile(
 )
 PLANNABLE = {"select", "insert", "update", "delete", "merge", "with", "values", "table"}
 TYPED_NULLS = [f"(null::{name})" for name in ("int", "text", "interval", "timestamptz", "bool", "jsonb", "uuid", "int[]", "text[]")]
-# Stand-ins for syntax that requires a literal, such as `interval $1` and `extract($1 from ...)`.
+# Values to substitute for a parameter where SQL requires a literal, as in `interval $1` and `extract($1 from ...)`.
 LITERALS = ["'1'", "'2000-01-01 00:00'", "'{}'", f"'{'0' * 32}'", "'::1'", "1"]
 NEAREST_PARAMETERS = 4
 MAX_ATTEMPTS = 200
@@ -46,14 +49,17 @@ class Rejection:
 
 @dataclass
 class Probe:
-    """A statement with stand-in values for its parameters, which PostgreSQL accepted before the release command ran."""
+    """A statement whose parameters have been replaced with stand-in values.
+
+    PostgreSQL accepted it before the release command ran, and it is checked again afterwards.
+    """
 
     statement: Statement
     text: str
     search_path: str
     usage: Usage
-    # Whether the statement was planned as well as analysed. Only planning checks privileges and ON CONFLICT, but it can fail
-    # without the real values.
+    # Whether PostgreSQL could also plan the statement, not just analyse it. Only planning checks privileges and ON CONFLICT
+    # clauses. Planning can fail for a valid statement, because the stand-ins are not the real values.
     is_planned: bool
 
     def repeat(self, session: cursor, catalog: Catalog) -> Usage | Rejection:
@@ -72,7 +78,10 @@ def is_plannable(statement: Statement) -> bool:
 
 
 def without_values(text: str) -> str:
-    """Removes the comments and values that pg_stat_statements leaves in a statement, such as the values in GROUP BY."""
+    """Returns a statement without its comments, and with `?` for each literal.
+
+    This is needed because pg_stat_statements leaves some literals in the text, such as those in GROUP BY.
+    """
     return " ".join(TOKEN.sub(lambda token: " " if token["comment"] else "?" if token["value"] else token[0], text).split())
 
 
@@ -92,7 +101,7 @@ def make_probe(session: cursor, statement: Statement, catalog: Catalog) -> Probe
 
 def _fill_parameters(session: cursor, text: str) -> str | None:
     spans = [token.span() for token in TOKEN.finditer(text) if token["parameter"]]
-    # All stand-ins are padded to one width, so that the positions of errors can be compared.
+    # Pad all stand-in values to the same width, so that error positions stay comparable between attempts.
     width = max(map(len, TYPED_NULLS + LITERALS)) + 2
     pieces = [text[end:start] for (_, end), (start, _) in itertools.pairwise([(0, 0), *spans, (len(text), 0)])]
     starts = [end - width for end in itertools.accumulate(len(piece) + width for piece in pieces[:-1])]
@@ -100,7 +109,8 @@ def _fill_parameters(session: cursor, text: str) -> str | None:
     def fill(choices: dict[int, str]) -> str:
         return "".join(piece + f" {choices.get(index, 'null')}".ljust(width) for index, piece in enumerate(pieces[:-1])) + pieces[-1]
 
-    # Search depth-first. A choice of stand-ins is explored further only if it moves the error to a new position.
+    # Search depth-first for stand-in values that PostgreSQL accepts. Build on an attempt only if it fails with an error code and
+    # position that no earlier attempt had.
     pending: list[dict[int, str]] = [{}]
     seen = set()
     for _ in range(MAX_ATTEMPTS):
@@ -133,7 +143,8 @@ def _repairs(text: str, error: Rejection, by_distance: list[int]) -> list[dict[i
         # same expression in the select list must use the same values.
         fields = [f"'{field}'" for word, field in itertools.pairwise(words(text)) if word == "extract"]
         values = list(dict.fromkeys([token["value"] for token in TOKEN.finditer(text) if token["value"]] + fields))
-        # Also try pairs, because one expression may have two literals, as in date_trunc('day', at AT TIME ZONE 'UTC').
+        # Also try replacing two adjacent parameters at once, because one expression may have two literals, as in date_trunc('day',
+        # at AT TIME ZONE 'UTC').
         pairs = [{index: first, index + 1: second} for first, second in itertools.pairwise(values) for index in indexes]
     return [{index: value} for value in values for index in indexes] + pairs
 

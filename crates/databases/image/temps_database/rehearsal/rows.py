@@ -5,7 +5,8 @@ import re
 from psycopg2.extensions import cursor
 
 MAX_TABLE_BYTES = 1 << 20
-# Matches the tables in which migration tools record what they have applied. They are copied first, and may exceed MAX_TABLE_BYTES.
+# Matches the tables in which migration tools record the applied migrations. A rehearsal copies the rows of these tables first, even
+# if they exceed MAX_TABLE_BYTES.
 TOOL_TABLE = re.compile(
     r"migrat|alembic_version|schema_?(version|history|revision|info)|databasechangelog|db_version|sequelizemeta|phinxlog"
     r"|ar_internal_metadata|django_content_type|auth_permission|play_evolutions|versioninfo|aerich|^sqitch\.",
@@ -16,9 +17,10 @@ TOOL_TABLE = re.compile(
 def tables_to_leave_empty(primary: cursor, budget: int, is_repeated: bool) -> list[str]:
     """Returns the quoted names of the tables to copy without rows.
 
-    A partitioned table counts as one table. A table with a foreign key to an empty table is left empty too. On a rehearsal's second
-    attempt (`is_repeated`), only the bookkeeping tables of migration tools keep their rows, so that no row can violate a new
-    foreign key.
+    A partitioned table counts as one table. A table with a foreign key to an empty table is left empty too.
+
+    A rehearsal is repeated (`is_repeated`) if its first attempt violated a foreign key to an empty table. To avoid that error, the
+    second attempt keeps only the rows of the migration tools' own tables.
     """
     primary.execute(
         """select coalesce(pg_partition_root(oid), oid::regclass)::text, coalesce(sum(pg_table_size(oid)), 0)::bigint from pg_class

@@ -27,7 +27,7 @@ MAX_DATABASES = 10
 MAX_ROW_BYTES = 32 << 20
 DUMP_ATTEMPTS = 3
 REPEATED = "The first attempt failed on a foreign key to an empty table, so the second had only the rows of migration tools."
-# Matches the schema and the quotes in a qualified name. Removing them leaves the table's name.
+# Matches the schema prefix and the enclosing quotes of a qualified table name, so that they can be stripped.
 SCHEMA_AND_QUOTES = r'^(("[^"]*")+|[^."]+)\."?|"$'
 
 # Connection options for the rehearsal's sessions. They override any defaults that the application has set for its databases and
@@ -72,8 +72,9 @@ OWN_SCHEMA = "nspname !~ '^pg_' and nspname <> 'information_schema'"
 GRANTEE = "case grantee when 0 then 'public' else grantee::regrole::text end || case when is_grantable then ' with grant option' else '' end"
 
 # The following queries run on the primary, and return SQL statements to run on the scratch server.
-# ROLES gives every role LOGIN, because each statement is checked in a session of the role that ran it. Network connections still
-# require a password.
+#
+# ROLES recreates the roles. It gives every role LOGIN, because each of the application's statements is checked in a session of the
+# role that ran it. Network connections still require a password.
 ROLES = f"""
     select format('create role %I login %s %s %s %s password %L role {LOADER}', rolname,
         case when rolcreatedb then 'createdb' end, case when rolcreaterole then 'createrole' end,
@@ -121,7 +122,7 @@ ROLE_SETTINGS = """
 class Copy:
     databases: list[str]
     is_repeated: bool
-    # Messages for users about what the copy lacks.
+    # Messages that tell users which parts of the database were not copied to the scratch server.
     notes: list[str]
     empty_tables: list[str] = field(default_factory=list)
 
@@ -153,7 +154,7 @@ def create(used_databases: set[str], is_repeated: bool) -> Copy:
 
 
 def has_missed_rows(copy: Copy) -> bool:
-    """Whether a statement has violated a foreign key to a table whose rows were left out."""
+    """Whether the scratch server has logged a foreign key violation for a table whose rows were not copied."""
     names = (re.sub(SCHEMA_AND_QUOTES, "", table).replace('""', '"') for table in copy.empty_tables)
     endings = tuple(f' is not present in table "{name}".\n' for name in names)
     with (DIRECTORY / "log").open(errors="replace") as lines:
@@ -180,7 +181,10 @@ def _primary_dsn(database: str) -> str:
 
 
 def _replay(primary: cursor, scratch: cursor, *queries: str) -> None:
-    """Runs the statements that the queries return. All queries share one snapshot, because logins may change meanwhile."""
+    """Runs `queries` on the primary, and executes the SQL statements that they return on the scratch server.
+
+    All queries share one snapshot, so that their results stay consistent if a login is created or dropped meanwhile.
+    """
     for statements in query_row(primary, "select " + ", ".join(f"array({query})" for query in queries)):
         for statement in statements:
             scratch.execute(statement)
@@ -218,7 +222,8 @@ def _copy_database(server: cursor, name: str, copy: Copy) -> None:
             try:
                 run("pg_restore", "--no-tablespaces", "--use-list", DIRECTORY / "entries", "--dbname", target, DIRECTORY / "dump")
             except Failure as error:
-                # Write the errors only to the database's log, because they may quote rows that viewers must not see.
+                # Write pg_restore's errors only to the database's log, because they may quote rows that users with the viewer role
+                # must not see.
                 log(f"rehearsal: {str(error)[:4000]}")
                 if "errors ignored on restore" not in str(error):
                     raise Failure(f"the schema of {name} could not be copied; see the log of the database's primary") from error
@@ -229,7 +234,7 @@ def _copy_database(server: cursor, name: str, copy: Copy) -> None:
 def _dump(name: str, copy: Copy) -> list[str]:
     """Dumps a database, and returns the tables whose rows were left out.
 
-    Retries if pg_dump waits for a lock or blocks a session.
+    Retries if pg_dump fails, as it does when it times out on a lock or is terminated for blocking another session.
     """
     options = ["--format=custom", "--compress=lz4", "--no-sync", "--no-subscriptions", "--no-large-objects", "--lock-wait-timeout=2s"]
     command = ["pg_dump", *options, "--filter=-", f"--file={DIRECTORY / 'dump'}", f"--dbname={_primary_dsn(name)}"]

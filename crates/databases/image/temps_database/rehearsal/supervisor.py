@@ -115,7 +115,8 @@ class Rehearsal:
             elif self.should_judge:
                 cast(IO[bytes], worker.stdin).close()
             else:
-                # Keep extending the deadline while the release command runs, because the cluster enforces that command's timeout.
+                # Suspend this deadline while the release command runs, because the cluster enforces a separate timeout for that
+                # command.
                 deadline = time.monotonic() + MAX_STAGE_SECONDS
             if has_exited:
                 raise Failure(f"the analysis exited with status {worker.returncode}; see the log of the database's primary")
@@ -141,7 +142,7 @@ class Budget:
             raise Failure(f"the copy needed more than {self.memory >> 20} MiB of memory, which is all that the primary can spare")
         if _free_memory() < self.memory:
             raise Failure("the primary needed the memory of the copy; try again, or raise the database's --memory")
-        # Check the disk's free space first, which avoids a walk through thousands of files in the usual case.
+        # Check the drop in free disk space first, because it is cheap. Measuring the directory walks thousands of files.
         if self._free_disk - shutil.disk_usage(VOLUME).free > self.disk and _directory_size() > self.disk:
             raise Failure(f"the copy grew beyond {self.disk >> 20} MiB, which is all that the primary's disk can spare")
 
@@ -169,7 +170,10 @@ def _directory_size() -> int:
 
 
 def _processes() -> list[int]:
-    """Finds the rehearsal's processes by their working directory, because each PostgreSQL backend has its own process group."""
+    """Returns the PIDs of the rehearsal's processes, which are recognized by their working directory.
+
+    A process group would not identify them, because each PostgreSQL backend starts its own.
+    """
     pids = []
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):

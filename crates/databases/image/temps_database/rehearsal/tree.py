@@ -14,7 +14,7 @@ from .catalog import Catalog, ColumnName, Table
 
 TOKEN = re.compile(r"[(){}]|(?:[^ (){}\\]+|\\.)+")
 SELECT, INSERT = "1", "3"
-# PostgreSQL adds this offset to column numbers in sets, because system columns have negative numbers.
+# PostgreSQL adds this offset to column numbers when it stores them in a bitmap set, because system columns have negative numbers.
 COLUMN_OFFSET = 7
 
 

@@ -1,4 +1,4 @@
-"""Decides which changes of a schema break the live release, and says how to make them safely."""
+"""Decides which schema changes would break the live release, and advises how to make those changes safely."""
 
 import re
 from collections import Counter
@@ -73,7 +73,7 @@ class Verdict:
     def explain_refusal(self) -> list[str]:
         """Describes up to MAX_BREAKAGES breakages, followed by advice.
 
-        If there are too many to show, picks one statement for each distinct problem before it picks a second for any problem.
+        If there are more, it prefers to show one statement for each distinct problem over several statements for the same problem.
         """
         counts: Counter[str] = Counter()
         ranked = []
@@ -90,7 +90,7 @@ class Verdict:
 
 
 def excerpt(statement: Statement) -> str:
-    """Returns a statement for display. Shortens a long one in the middle, where an ORM lists the columns."""
+    """Formats a statement for display. A long statement is cut in the middle, because that is usually just an ORM's column list."""
     text, half = without_values(statement.text), MAX_EXCERPT_CHARS // 2
     return f"    {text}" if len(text) <= MAX_EXCERPT_CHARS else f"    {text[:half]} ... {text[-half:]}"
 
@@ -134,7 +134,10 @@ class Comparison:
             self._check_null(probe, name)
 
     def check_the_rest(self, unchecked: list[Statement]) -> None:
-        """Judges the schema changes that the probes may have missed, for example because a statement could not be checked."""
+        """Adds a breakage or a note for schema changes whose effect the probes could not show.
+
+        `unchecked` contains the live release's statements for which there is no probe.
+        """
         mentions = [(statement, set(words(statement.text))) for statement in unchecked]
         unplanned = [(probe.statement, set(words(probe.statement.text))) for probe in self._probes if not probe.is_planned]
         used_tables = {table for probe in self._probes for table in probe.usage.tables}
@@ -206,8 +209,8 @@ class Comparison:
         if not new.holds_values_of(old):
             self._changes.append(Change(retyped, Advice.REPLACE, name.table, name, affects_values=True))
         elif lost := [label for label in old.labels if label not in new.labels]:
-            # Refuse a renamed enum label, but only warn about a removed one. Removal is the usual last step of replacing a label,
-            # and the statements do not show whether the label is still in use.
+            # Refuse a renamed enum label, but only warn about a removed one. Removing a label is the usual last step of replacing
+            # it. Whether it is still in use is unknown, because the recorded statements contain no values.
             is_renamed = not set(new.labels) <= set(old.labels)
             description = f"column {name} loses the enum label {', '.join(lost)}"
             self._changes.append(Change(description, Advice.LABEL, name.table, name, affects_values=is_renamed))
@@ -217,7 +220,7 @@ class Comparison:
 
 
 def _may_depend(names: set[str], change: Change) -> bool:
-    """Guesses from a statement's words whether it depends on the change."""
+    """Guesses whether a statement depends on a schema change. `names` contains the statement's keywords and identifiers."""
     if change.table.name not in names:
         return False
     if not change.column:

@@ -1,4 +1,8 @@
-"""Runs one rehearsal. Copies the schema, waits until stdin is closed, then checks the changes that the release command made."""
+"""Runs one rehearsal.
+
+Copies the schema, and waits until the supervisor closes stdin to signal that the release command has finished. Then checks the
+schema changes that the command made.
+"""
 
 import contextlib
 import json
@@ -16,20 +20,20 @@ from .history import Statement, statements_since
 from .probes import OPTIONS, Probe, Rejection, is_plannable, make_probe
 from .verdict import Comparison, Verdict, excerpt
 
-# Time limit for probing. The most frequent statements come first, so only the rarest stay unchecked.
+# Time limit for checking the application's statements. The most frequent are checked first, so a timeout skips only the rarest.
 MAX_PROBING_SECONDS = 60
 MAX_UNCHECKED_EXAMPLES = 5
 
 
 def main() -> None:
-    # Raise the limit for deep query trees. Each level takes a few stack frames.
+    # Raise the recursion limit, because query trees can be deep and parsing each level takes several stack frames.
     sys.setrecursionlimit(50_000)
     try:
         _rehearse()
     except MemoryError:
         _publish("unavailable", "the analysis needed more memory than the primary can spare; raise the database's --memory", [])
     except psycopg2.Error as error:
-        # Log only the primary message, because the full text may quote a statement.
+        # Log only the error's main message, because its details may quote a statement that contains users' data.
         log(f"rehearsal: {error.diag.message_primary or error}")
         _publish("unavailable", f"PostgreSQL reported {type(error).__name__}; see the log of the database's primary", [])
     except EXPECTED_ERRORS as error:
@@ -87,7 +91,7 @@ class Database:
 def _rehearse() -> None:
     baseline = json.loads((scratch.DIRECTORY / "baseline").read_text())
     copy = scratch.create({statement.database for statement in statements_since(baseline)[0]}, "--repeated" in sys.argv)
-    # Read the statements again, because more may have run during the copy.
+    # Read the statements again, because the application may have run new ones while the schema was being copied.
     statements, has_evicted = statements_since(baseline)
     period, deadline = _duration(time.monotonic() - baseline["time"]), time.monotonic() + MAX_PROBING_SECONDS
     databases = [Database(name) for name in copy.databases]
@@ -99,8 +103,8 @@ def _rehearse() -> None:
         if not scratch.is_running():
             raise Failure("the copy's server crashed, probably for lack of memory; raise the database's --memory")
     scratch.end_sessions()
-    # Check the schema even if the command hit a foreign key error on rows that were not copied, because the command may have
-    # handled that error.
+    # Check the schema even if the release command hit a foreign key error because some rows were not copied. The command may have
+    # handled that error and continued.
     missed_rows = scratch.has_missed_rows(copy)
     verdict = Verdict()
     for database in databases:

@@ -1,4 +1,4 @@
-"""Saves a snapshot of the primary each hour, and tests each week that one can be read back."""
+"""Saves a snapshot of the primary every hour, and tests every week that a snapshot can be read back."""
 
 import os
 import signal
@@ -38,8 +38,8 @@ class Backups:
         self._node = node
         self._status = node.instructions["status"].copy()
         self._failures = BackupFailures()
-        # Schedule a backup immediately, because the recorded status may describe a previous repository and the current one may be
-        # empty.
+        # Schedule a backup immediately, because the repository may be empty. The recorded status cannot rule that out, since it may
+        # describe a previous repository.
         self._due_at = 0.0
 
     def step(self, instructions: ValkeyBackups) -> None:

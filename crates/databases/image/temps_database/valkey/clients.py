@@ -15,11 +15,11 @@ from .server import HOST, PORT, Server
 
 # Matches the lines of CLIENT LIST for queue consumers: clients whose last command was a pop, a list move or XREADGROUP.
 CONSUMER = re.compile(rb"^id=(\d+) .* cmd=(?:\w*pop\w*|b?lmove|xreadgroup) ", re.MULTILINE)
-# How long a queue worker gets to record the job that it has just taken, before its connections are closed.
+# How long a queue worker gets to record in Valkey that it has taken a job, before its remaining connections are closed.
 SETTLE_SECONDS = 1
 REPLY_SECONDS = 0.05
 CATCH_UP_SECONDS = 3
-# Timeout of a write pause, so that it ends even if this program crashes.
+# Timeout for CLIENT PAUSE, so that writes resume even if this program crashes.
 PAUSE_MS = 1500
 
 
@@ -52,9 +52,9 @@ class Clients:
             return False
         info, standbys = self._server.info("replication"), self._replication.standbys
         heard = standbys.heard_within(instructions["max_silence_ms"] / 1000, instructions, info)
-        # Serve only if every promotable standby has responded recently, to avoid having two primaries. The cluster drops a standby
-        # that is down from the promotable set. A silent standby that is still in the set is therefore behind a network partition,
-        # and may be promoted there.
+        # Serve only if every promotable standby has responded recently, to avoid having two primaries. A standby that is merely
+        # down gets removed from the promotable set by the cluster. If a silent standby is still in the set, it must be on the other
+        # side of a network partition, where it may be promoted.
         hears_all = standbys.named <= set(standbys.heard_within(2 * STALE_SECONDS, instructions, info))
         return bool(info["role"] == "master" and hears_all and (heard or not standbys.named))
 
@@ -87,10 +87,10 @@ class Clients:
         self._may_have_clients = False
 
     def _pause_writes(self) -> None:
-        """Pauses writes, and waits for pending replies.
+        """Pauses writes, and gives Valkey a moment to send pending replies.
 
-        The pause also freezes the replication offset. This copy therefore cannot get ahead of the next primary, and can follow it
-        without a full resync.
+        The pause also freezes the replication offset, so this copy cannot get ahead of the next primary. It can then replicate from
+        that primary without a full resync.
         """
         self._server.call("CLIENT PAUSE", PAUSE_MS, "WRITE")
         time.sleep(REPLY_SECONDS)

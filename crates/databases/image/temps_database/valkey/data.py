@@ -62,7 +62,8 @@ def _create(node: Node[ValkeyCopy], instructions: ValkeyCopy, report: PartReport
     base.touch()
     if instructions["origin"]:
         restored_to = repository.restore(instructions["origin"], base)
-        # Allow 50% more than the limit, because a full Valkey server uses somewhat more memory than its `maxmemory`.
+        # Accept a dump that needs up to 50% more memory than the limit, because a full Valkey server uses somewhat more than its
+        # `maxmemory`.
         check_dump(base, instructions["max_data_bytes"] * 3 // 2)
         report["restored_to"] = restored_to
         node.report("part", report)

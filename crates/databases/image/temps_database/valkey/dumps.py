@@ -73,9 +73,10 @@ def _work_file(operation: str) -> Iterator[Path]:
 
 @contextlib.contextmanager
 def _staging_server(path: Path) -> Iterator[Server]:
-    """Loads the RDB file into a temporary Valkey server, because the primary cannot load a file and replicate it.
+    """Loads the RDB file into a temporary Valkey server, from which the keys are then moved to the primary.
 
-    If memory runs out, the kernel kills the temporary server instead of the primary.
+    The primary cannot load the file itself, because the loaded keys would not be replicated. If memory runs out, the kernel kills
+    the temporary server instead of the primary.
     """
     settings = f"unixsocket {STAGING_SOCKET}\ndir {path.parent}\ndbfilename {path.name}\nsanitize-dump-payload yes"
     process = launch(f"{settings}\nloglevel warning", *EXIT_WITH_PARENT, "choom", "-n", "1000", "--", output=subprocess.PIPE)

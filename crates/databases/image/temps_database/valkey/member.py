@@ -17,7 +17,7 @@ from .server import PEER_PORT, SOCKET, Server, copy_settings, launch
 POLL_SECONDS = 0.2
 RENEW_SECONDS = 3
 MEASURE_SECONDS = 5
-# A Valkey that does not respond for this long, such as in an endless script, is restarted.
+# Valkey is restarted if it does not respond for this long, for example because a Lua script never ends.
 HANG_SECONDS = 60
 # A shortage begins when usage reaches 90% of a limit, and ends when usage falls below 80%.
 SHORTAGE_LEVELS = (0.9, 0.8)
@@ -90,5 +90,5 @@ class Usage:
             "connections": figures["connections"] / figures["connection_limit"],
         }
         shortages = {name: True for name, level in levels.items() if level >= SHORTAGE_LEVELS[name in self.report["shortages"]]}
-        # Round the size down to 256 KiB, so that small changes trigger no report.
+        # Round the memory usage down to a multiple of 256 KiB, so that small changes trigger no new report to the node.
         self.report = {"shortages": shortages, "disk": disk_space(), "bytes": figures["memory_bytes"] >> 18 << 18}

@@ -10,13 +10,15 @@ from ..processes import log
 from . import data
 from .server import HOST, SOCKET, Server
 
-# A primary that has restarted gives Sentinel this long to promote a standby, which may have newer data.
+# How long a restarted primary waits for Sentinel to promote a standby, before it resumes as the primary. It waits because a standby
+# may have newer data.
 TAKEOVER_SECONDS = 15
 # A standby that sends no acknowledgement for this long is no longer promotable. A failover takes less time than this.
 STALE_SECONDS = 10
 REPORT_SECONDS = 2
-# How long the standbys get to respond after the primary itself has stalled, before they count as silent. A gap between two checks
-# counts as a stall if it exceeds the same duration. Standbys normally send an acknowledgement every second.
+# Grace period for the standbys to respond after the primary itself has stalled. Until it ends, the stall does not count as silence
+# on their part. The primary is considered to have stalled if two checks are more than this far apart. Standbys normally send an
+# acknowledgement every second.
 ACKNOWLEDGE_SECONDS = 1.5
 STUCK_SECONDS = 15 * 60
 
@@ -26,7 +28,10 @@ def promotable_others(instructions: ValkeyCopy) -> list[OtherCopy]:
 
 
 class Standbys:
-    """Tracks the standbys' acknowledgements on the primary. It is reset in each epoch, that is, whenever a primary is appointed."""
+    """Tracks, on the primary, when each standby last acknowledged the replication stream.
+
+    A new tracker is created for each epoch. An epoch begins whenever a primary is appointed.
+    """
 
     def __init__(self, instructions: ValkeyCopy) -> None:
         # The standbys that the cluster may have recorded as promotable. Treat them as if they had just sent an acknowledgement, so
@@ -68,7 +73,7 @@ class Replication:
         self._not_stuck_at = time.monotonic()
 
     def failure(self, instructions: ValkeyCopy) -> PartReport:
-        """Reports a failure if this standby has long been unable to stream from its primary, so that the cluster replaces it."""
+        """Returns a failure report if this standby has not streamed for STUCK_SECONDS, so that the cluster replaces it."""
         if not instructions["primary"] or instructions["status"] in ("primary", "streaming"):
             self._not_stuck_at = time.monotonic()
         is_stuck = time.monotonic() - self._not_stuck_at >= STUCK_SECONDS
@@ -101,7 +106,8 @@ class Replication:
 
     def _enter_epoch(self, instructions: ValkeyCopy, info: Json) -> None:
         server = self._server
-        # Change Sentinel's password, so that the Sentinels of earlier epochs can no longer change roles.
+        # Change the password of the `sentinel` user, so that Sentinels from earlier epochs can no longer promote or demote this
+        # copy.
         server.call("ACL SETUSER", "sentinel", "resetpass", f">{instructions['passwords']['sentinel']}")
         server.call("CLIENT KILL", "USER", "sentinel")
         # Also disconnect unauthenticated Sentinels. A Sentinel that tried the new password before it was set would stay connected
@@ -132,8 +138,8 @@ class Replication:
             return False
         if instructions["followed_port"] != instructions["ports"][0]:
             return bool(info["role"] == "master" and self._is_current)
-        # Stay primary if this copy has only lost its session with the cluster. It still has every write, whereas a standby may lack
-        # some.
+        # Stay primary if this copy has merely lost its session with the cluster. This copy still has every write, whereas a standby
+        # may lack some.
         if self._has_led and info["role"] == "master":
             return True
         has_successor = any(other["may_succeed"] for other in promotable_others(instructions))

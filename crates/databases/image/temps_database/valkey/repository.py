@@ -19,12 +19,12 @@ from ..node import Node, call
 from ..processes import EXPECTED_ERRORS, RUN_DIR, VOLUME, Failure, background, one_line, write_atomically
 
 PORT = 8432
-# During a restore, this address is forwarded to PORT of the original database's backup container.
+# During a restore, connections to this address are forwarded to the backup container of the database being restored from.
 ORIGIN_ADDRESS = ("origin", 8433)
 ORIGIN_ATTEMPTS = 15
 FILE_NAME = "dump.rdb"
 NO_REPOSITORY_CODE = 10
-# Timeout for short commands. Without it, restic would retry an unreachable bucket for 15 minutes.
+# Timeout for restic commands that transfer little data. Without it, restic would retry an unreachable bucket for 15 minutes.
 LIST_SECONDS = 45
 TRANSFER_SECONDS = 6 * 60 * 60
 
@@ -72,13 +72,16 @@ class Repository:
         return self._status()
 
     def _unlock(self) -> None:
-        """Removes all locks. That is safe because only this container writes here, so any lock is from an interrupted command."""
+        """Removes all of restic's locks.
+
+        This is safe because only this container writes to the repository, so any lock was left by an interrupted command.
+        """
         self._restic("unlock", "--remove-all", seconds=LIST_SECONDS)
 
     def _forget(self, keep_days: int, *options: str) -> None:
         """Removes expired snapshots.
 
-        restic measures age from the newest snapshot, so nothing more expires while backups keep failing.
+        restic measures a snapshot's age relative to the newest snapshot, so old snapshots stop expiring while backups keep failing.
         """
         self._restic("forget", "--group-by=", "--keep-within=24h", f"--keep-within-daily={keep_days}d", *options)
 
@@ -108,10 +111,10 @@ class Repository:
 
 
 def restore(origin: Origin, path: Path) -> int:
-    """Downloads a snapshot and returns its time.
+    """Downloads a snapshot of the original database to `path`, and returns the snapshot's time.
 
-    If the backups are in a bucket, reads it directly, because the original database may no longer be running. Otherwise, downloads
-    from that database's backup container.
+    If the backups are in a bucket, reads the bucket directly, because the original database may no longer be running. Otherwise,
+    downloads from that database's backup container.
     """
     if not (location := origin["repository"]):
         raise Failure("the database to restore has been removed")
@@ -127,7 +130,10 @@ def restore(origin: Origin, path: Path) -> int:
 
 
 def _request_snapshot(connection: HTTPConnection, target: int | None, password: str) -> HTTPResponse:
-    """Requests a snapshot from the origin. Retries, because the edges may not have the route yet when a copy starts."""
+    """Requests a snapshot from the original database's backup container.
+
+    Retries, because the edge proxies may not have a route to that container yet when this copy starts.
+    """
     for _ in range(ORIGIN_ATTEMPTS):
         with contextlib.suppress(ConnectionError):
             connection.request("GET", f"/{target or ''}", headers={"Password": password})

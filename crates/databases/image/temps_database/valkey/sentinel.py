@@ -1,7 +1,7 @@
 """Runs a copy's Sentinel. It is restarted whenever the epoch or the set of copies changes, so that it forgets former copies.
 
-Sentinel always watches the primary, but cannot start a failover by itself. Its quorum is set unreachably high until the cluster has
-revoked the primary's role.
+Sentinel always monitors the primary, but may start a failover only after the cluster has revoked the primary's role. Until then,
+Sentinel's quorum is set too high to be reached.
 """
 
 import hashlib
@@ -27,7 +27,8 @@ class Sentinel:
 
     def step(self, instructions: ValkeyCopy) -> None:
         settings = _settings(instructions, UNREACHABLE_QUORUM)
-        # A node that runs Temps 0.16 does not send `may_fail_over`. Sentinel then decides on its own when to fail over.
+        # Default to allowing a failover, because a node that runs Temps 0.16 does not send `may_fail_over`. Sentinel then decides
+        # on its own when to fail over.
         quorum = QUORUM if instructions.get("may_fail_over", True) else UNREACHABLE_QUORUM
         if self._process and (settings != self._settings or self._process.poll() is not None):
             self._process.kill()
@@ -45,15 +46,18 @@ class Sentinel:
 def _name(instructions: ValkeyCopy) -> str:
     """Returns the name under which Sentinel monitors the primary.
 
-    The name includes the IDs of the promotable copies, so it changes whenever that set changes. Sentinels share decisions only
-    under the same name. So if the cluster refuses a promotion because the copy is no longer promotable, all Sentinels forget that
-    promotion and monitor the real primary again.
+    The name includes the IDs of the promotable copies, so that Sentinels forget a promotion that the cluster refuses. The cluster
+    refuses one if the chosen copy has left the promotable set, and that change also changes the name. Sentinels carry no decisions
+    over to a new name, so they monitor the real primary again.
     """
     return "-".join(map(str, ["epoch", instructions["epoch"], "copies", *instructions["promotable"]]))
 
 
 def _settings(instructions: ValkeyCopy, quorum: int) -> str:
-    """Returns Sentinel's configuration. It lists the standbys and other Sentinels, because discovery needs a running primary."""
+    """Returns Sentinel's configuration.
+
+    It lists the standbys and the other Sentinels explicitly, because Sentinel can discover them only while the primary is running.
+    """
     name, password = _name(instructions), instructions["passwords"]["sentinel"]
     followed, own_port = instructions["followed_port"], instructions["ports"][1]
     lines = [

@@ -33,7 +33,7 @@ class Server:
     """A Valkey client that several threads can share."""
 
     def __init__(self, timeout: float = 5, **options: Any) -> None:
-        # Retry once, because Sentinel closes all connections when it changes a role.
+        # Retry once, because Sentinel closes all of a server's connections when it promotes or demotes that server.
         retry = Retry(NoBackoff(), 1, (redis.ConnectionError,))
         self._client: Any = redis.Redis(socket_timeout=timeout, retry=retry, encoding_errors="replace", **options)
 
@@ -71,7 +71,7 @@ def launch(settings: str, *prefix: str, output: int | None = None) -> subprocess
 
 
 def copy_settings(instructions: ValkeyCopy) -> str:
-    """Returns a copy's configuration. Every copy starts as a standby that Sentinel may not promote."""
+    """Returns a copy's Valkey configuration. Every copy starts as a standby that Sentinel is not allowed to promote."""
     passwords, limit, is_cache = instructions["passwords"], instructions["max_data_bytes"], instructions["is_cache"]
     return f"""
         unixsocket {SOCKET}
@@ -111,7 +111,7 @@ def save_dump(password: str, path: Path, *address: str) -> None:
 
 
 def check_dump(path: Path, max_bytes: int | None = None) -> None:
-    """Validates an RDB file's values and checksum. Also fails if the server that saved the file used more than `max_bytes`."""
+    """Validates an RDB file's values and checksum. Also fails if the server that saved it used more than `max_bytes` of memory."""
     result = subprocess.run(["valkey-check-rdb", path], capture_output=True, text=True, errors="replace", check=False)
     if result.returncode != 0:
         reason = result.stdout.rpartition("ERROR DETECTED ---")[2].strip().partition("\n")[0]
