@@ -78,8 +78,8 @@ async fn resume_leftovers(node: &VolumeNode, engine: &VolumeEngine) {
 /// the measurement began.
 async fn measure(node: &VolumeNode, engine: &VolumeEngine, sizes: watch::Sender<(Millis, Sizes)>) {
     engine.images.wait_until_repaired().await;
-    // Cache the result of checking whether a kept volume still lacks a size, to avoid rereading the records
-    // from disk. `measured_revision` is the last revision of the records in which none lacked a size.
+    // Avoid reading the records of the kept volumes from disk at every poll. Once each kept volume has a size,
+    // remember the revision of the records, and skip the check until the revision changes.
     let records = engine.runtime.kept_records();
     let mut measured_revision = None;
     let mut has_volumes = |state: &ClusterState| {

@@ -131,7 +131,7 @@ pub struct InstanceTask {
     pub expected_volumes: BTreeSet<String>,
     /// The volumes that a user has removed, and that must be deleted before they are created again.
     pub removed_volumes: BTreeSet<String>,
-    /// Paths whose data is not kept when the container is removed.
+    /// Paths in the container whose data may be lost. Temps neither warns about this data nor saves it.
     pub disposable: BTreeSet<String>,
     /// Environment variables, excluding `PORT`.
     pub variables: Variables,

@@ -91,8 +91,8 @@ fn target_after(
 }
 
 /// Returns the release from `alternatives` that should replace the failing target release. `verdict` is the
-/// target's verdict. If `may_return` is set, an alternative also qualifies if it has failed about as badly as
-/// the target.
+/// target's verdict. An alternative must normally be healthier than the target. If `may_return` is set, it
+/// may also have failed about as badly.
 pub(super) fn better_target(
     state: &ClusterState,
     verdict: ReleaseVerdict,

@@ -71,7 +71,8 @@ class Clients:
     def _disconnect_gently(self) -> None:
         """Disconnects the queue consumers first, and all other application connections after SETTLE_SECONDS.
 
-        Celery takes a job on one connection and records it on another, so the delay keeps the job from being lost.
+        The delay lets Celery record a job that it has just taken. It uses a second connection for that, so closing both
+        at once would lose the job.
         """
         if not self._may_have_clients:
             return
