@@ -99,8 +99,8 @@ impl Hedge<'_> {
         let (host, path) = self.route;
         let hedged_call = call.duplicate()?;
         let meter = self.worker.with_route(host, path, |route| Arc::clone(&route.meter))?;
-        let mut attempts = Attempts::default();
-        attempts.tried_targets = self.wait_until_stalled(first_target, call, &meter).await;
+        let tried_targets = self.wait_until_stalled(first_target, call, &meter).await;
+        let mut attempts = Attempts { tried_targets, ..Attempts::default() };
         let mut is_paid = false;
         while attempts.failure.is_none() {
             // Do not charge the hedging budget if the first peer seems dead, because the first attempt then
