@@ -42,7 +42,8 @@ USER 65534
 """
 # Together these want twice the machine's memory. The step ignores their failures.
 GREEDY_STEP = "for i in $(seq 20); do dd if=/dev/zero bs=200M count=1 | sleep 600 & done; wait"
-GREEDY_QUERY = "select cardinality(array_agg(repeat('x', 4000) || i)) from generate_series(1, 400000) i"
+# This asks for 900 MB at once. A query that computes for a minute starves Patroni in the emulator, which then loses its lease.
+GREEDY_QUERY = "select octet_length(repeat(repeat('x', 1000000), 900))"
 
 
 class Kernel(unittest.TestCase):
