@@ -85,13 +85,14 @@ async fn reboot_node(client: &Client, screen: &mut Screen, node: &Node, force: b
     let (name, request) = (escape(&node.name), RebootNodeRequest { node: node.id, force });
     client.call(|mut api| async move { api.reboot_node(request).await }).await?;
     screen.note(&format!("{name}: draining"));
+    // A cluster of one or two nodes is unavailable during the reboot, so failed polls are not reported.
+    let client = client.clone().with_warning_handler(|_| {});
     let (mut drained_at, mut has_warned, mut printed_reasons) = (None, false, BTreeSet::new());
     loop {
         sleep(POLL_INTERVAL).await;
         let request = GetNodeRequest { node: node.id };
         let NodeDetail { node, left, events } =
             match client.call(|mut api| async move { api.get_node(request).await }).await {
-                // A cluster of one or two nodes is unavailable during the reboot.
                 Err(ClientError::Unreachable { .. } | ClientError::NoQuorum { .. }) => continue,
                 detail => detail?,
             };
