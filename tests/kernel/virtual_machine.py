@@ -90,9 +90,8 @@ class EmulatedWorld(World):
         self._services.publish([self.machine])
         return self.machine
 
-    def provide_images(self) -> None:
-        """Loads the stand-in for restic's image, and one for Debian's that suffices only for PostgreSQL."""
+    def _debian_image(self) -> tuple[Path, str]:
+        """Returns a smaller stand-in that suffices only for PostgreSQL, and the command that loads it."""
         debian = self._directory / "debian.tar"
         write_smaller_copy(artifacts.debian_image(), debian)
-        self.machine.feed(debian, "docker import - debian:13-slim")
-        self.machine.feed(artifacts.restic_image(), "docker import - restic/restic:0.18.1")
+        return debian, "docker import - debian:13-slim"

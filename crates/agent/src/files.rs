@@ -1,12 +1,13 @@
 //! File helpers, including atomic writes of small files.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+pub(crate) use temps_identity::files::sync_dir;
 use temps_identity::files::{AtomicWrite, Durability};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -66,11 +67,6 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> io::Result<JsonFile
 /// Creates a directory and its parents, accessible only to this user.
 pub(crate) fn create_private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
-}
-
-/// Syncs a directory so that renames within it survive a machine crash.
-pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 /// Removes a directory tree, including read-only directories. Succeeds if the path does not exist.

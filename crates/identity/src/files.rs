@@ -123,7 +123,7 @@ impl AtomicWrite<'_> {
         let file = temp_file.persist(path)?;
         // Windows cannot sync a directory.
         if cfg!(unix) && matches!(self.durability, Durability::BestEffort | Durability::Full) {
-            let result = File::open(dir).and_then(|dir| dir.sync_all());
+            let result = sync_dir(dir);
             if self.durability == Durability::Full {
                 result?;
             }
@@ -139,6 +139,14 @@ impl AtomicWrite<'_> {
 /// Fails if the file cannot be written; the old file then remains.
 pub fn write_atomically(path: &Path, content: &[u8], mode: FileMode) -> io::Result<()> {
     AtomicWrite { mode, temp_file: TempFile::Fixed, durability: Durability::Full }.write(path, content)
+}
+
+/// Syncs a directory, so that renames within it survive a power loss.
+///
+/// # Errors
+/// Fails on Windows and on some network file systems, which cannot sync a directory.
+pub fn sync_dir(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
 }
 
 /// Returns the file's mode if anyone but its owner has access to it. Windows has no modes.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use temps_agent::store::free_space;
 use temps_core::text;
 use temps_core::volumes::prepare::DISK_RESERVE;
-use temps_identity::files::{AtomicWrite, TempFile};
+use temps_identity::files::{AtomicWrite, TempFile, sync_dir};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -212,7 +212,7 @@ fn clear_temporary_files(dir: &Path) -> io::Result<()> {
 
 /// Some network file systems cannot sync a directory.
 fn try_sync_dir(dir: &Path) {
-    let _ = File::open(dir).and_then(|dir| dir.sync_all());
+    let _ = sync_dir(dir);
 }
 
 #[cfg(test)]

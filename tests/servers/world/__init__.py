@@ -74,14 +74,19 @@ class World:
     def provide_images(self) -> None:
         """Loads the stand-ins for Debian's and restic's images on each server that has Docker by now."""
         servers = [server for server in self.servers.values() if server.run("command -v docker", check=False).stdout]
-        debian, restic = artifacts.debian_image(), artifacts.restic_image()
+        debian, command = self._debian_image()
+        restic = artifacts.restic_image()
 
         def load(server: Server) -> None:
-            server.feed(debian, "docker load && docker tag temps-test-debian:13 debian:13-slim")
+            server.feed(debian, command)
             server.feed(restic, "docker import - restic/restic:0.18.1")
 
         with ThreadPoolExecutor() as pool:
             list(pool.map(load, servers))
+
+    def _debian_image(self) -> tuple[Path, str]:
+        """Returns the archive of the stand-in for Debian's image, and the command that loads it."""
+        return artifacts.debian_image(), "docker load && docker tag temps-test-debian:13 debian:13-slim"
 
     def _fill_home(self) -> None:
         (self.home / "dist").symlink_to(packages())
