@@ -74,11 +74,12 @@ pub const DATABASES_FORMAT: u16 = 20;
 /// The log format of version 0.16.
 pub const FORMAT_0_16: u16 = 21;
 
-/// The log format of version 0.17. It may change until it is listed in [`RELEASED_FORMATS`].
+/// The log format of version 0.17.
 pub const FORMAT_0_17: u16 = 22;
 
 /// The log formats of released versions. Neither their encoding nor the effect of their entries may change.
-pub const RELEASED_FORMATS: &[u16] = &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT, FORMAT_0_16];
+pub const RELEASED_FORMATS: &[u16] =
+    &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT, FORMAT_0_16, FORMAT_0_17];
 
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
