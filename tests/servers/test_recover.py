@@ -40,7 +40,7 @@ class Recover(unittest.TestCase):
             recover = f"{temps} cluster create root@b --recover --key-file recovery.key"
             refusal = world.run(f"{recover} {bucket} --backup {foreign_backup}", check=False)
             self.assertEqual((refusal.returncode, "is from another cluster" in refusal.stderr), (6, True), refusal.stderr)
-            self.assertIn("does not check which", world.run(f"{recover} {bucket} --from {released_packages()}", check=False).stderr)
+            self.assertIn("does not check which", world.run(f"{recover} {bucket} --from {released_packages('0.15.0')}", check=False).stderr)
             self.assertIn("proves that the cluster saved it", world.run(f"{recover} --backups /srv/share --dry-run").stderr)
             output = world.run(f"{recover} {bucket} 2>&1").stdout
             print(output)
@@ -56,7 +56,7 @@ class Recover(unittest.TestCase):
 
     def protect_upgraded_cluster(self, world: World, bucket: str) -> None:
         """Begins with a released version, which saves no package, and with a package that no machine keeps."""
-        world.run(f"temps cluster create root@a --domain apps.example.com --key-file recovery.key --from {released_packages()}")
+        world.run(f"temps cluster create root@a --domain apps.example.com --key-file recovery.key --from {released_packages('0.15.0')}")
         world.run(f"temps backups add offsite {bucket.replace('--backups', '--to')}")
         wait_until("the bucket has a backup", lambda: destination(world, "offsite")["last"], 60)
         self.assertEqual(packages_in_bucket(world), [])

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from world import World, released_packages, wait_until
+from world import World, released_packages, released_program, wait_until
 from world.host import CHECKOUT
 
 UNIT = "files/usr/lib/systemd/system/temps.service"
@@ -19,7 +19,7 @@ HANG_AT_START = f"""sed -i 's|^ExecStart=.*|ExecStart=/usr/bin/env --ignore-sign
 
 class Upgrade(unittest.TestCase):
     def test_upgrade_from_0_15_fails_no_request(self) -> None:
-        released = released_packages()
+        released = released_packages("0.15.0")
         with World("a", "b", "c") as world:
             repack(world, "garbage", "echo garbage >files/usr/bin/temps")
             repack(world, "exits", f"sed -i 's/temps server$/& --unknown/' {UNIT}")
@@ -57,6 +57,37 @@ class Upgrade(unittest.TestCase):
             self.assertIn("already run", world.run("temps nodes upgrade").stdout)
             world.run("temps cluster upgrade -y")
             self.assertIn("cannot read", world.run(f"temps nodes upgrade --downgrade --from {released}", check=False).stderr)
+
+    def test_upgrade_from_0_16_with_both_databases_fails_no_request(self) -> None:
+        """Follows all steps of docs/operate/upgrades.md, on a cluster that the old client has created."""
+        old = released_program("0.16.0")
+        with World("a", "b", "c") as world:
+            world.run(
+                f"""set -e; cd shop; cp {CHECKOUT}/tests/servers/shop_with_valkey.py .
+                sed -i 's/python3-psycopg2/& python3-redis/' Dockerfile
+                sed -i 's/web:application/shop_with_valkey:application/' temps.toml"""
+            )
+            world.run(f"{old} cluster create root@a root@b root@c --domain apps.example.com --from {released_packages('0.16.0')}")
+            world.provide_images()
+            world.run(f"{old} databases create db --pool --for shop", timeout=1200)
+            world.run(f"{old} databases create queue --engine valkey --for shop", timeout=1200)
+            world.run(f"{old} deploy shop shop -y")
+            wait_until("the databases have their copies", lambda: world.run("temps nodes upgrade --dry-run", check=False).returncode == 0, 300)
+
+            with self.visitors(world, "-X POST http://shop.apps.example.com/orders") as statuses:
+                print(world.run("temps nodes upgrade -y --from dist").stderr)
+                self.check_version(world, current_version(world))
+                world.run("temps cluster upgrade -y")
+                for database in ["db", "queue"]:
+                    advice = f"{database} has an image from an earlier version"
+                    self.assertIn(advice, world.run("temps doctor", check=False).stdout)
+                    print(world.run(f"temps databases update {database}", timeout=1200).stderr)
+                    self.assertNotIn(advice, world.run("temps doctor", check=False).stdout)
+                world.run(f"echo 'Now with free shipping' >shop/greeting.txt && {old} deploy shop shop -y")
+
+            self.assertIn("free shipping", world.run("curl -fsS http://shop.apps.example.com/").stdout)
+            for path in ["count", "count-in-valkey"]:
+                self.assertEqual(int(world.run(f"curl -fsS http://shop.apps.example.com/orders/{path}").stdout), statuses["201"])
 
     def test_one_machine_behind_a_jump_host(self) -> None:
         with World("a", "gate") as world:

@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Self
 
 from . import artifacts, host
-from .artifacts import packages, released_packages
+from .artifacts import packages, released_packages, released_program
 from .host import wait_until
 from .laptop import Laptop
 from .server import Server
 from .services import ACCESS_KEY, BUCKET, REGION, S3_HOST, SECRET_KEY, Services
 
-__all__ = ["Server", "World", "packages", "released_packages", "wait_until"]
+__all__ = ["Server", "World", "packages", "released_packages", "released_program", "wait_until"]
 
 
 class World:

@@ -10,9 +10,6 @@ from pathlib import Path
 
 from .host import CHECKOUT, PROGRAMS, TOOLS, WORK, conda_program, run
 
-RELEASED_VERSION = "0.15.0"
-RELEASED_COMMIT = "5ad753e5"
-
 
 @functools.cache
 def packages() -> Path:
@@ -20,21 +17,25 @@ def packages() -> Path:
     return _pack("current", CHECKOUT, PROGRAMS / "temps")
 
 
-@functools.cache
-def released_packages() -> Path:
-    """Returns a directory like dist/ for RELEASED_VERSION, made with the packaging files of its time."""
+def released_program(version: str) -> Path:
     for program in filter(None, os.environ.get("TEMPS_RELEASED", "").split(":")):
-        if RELEASED_VERSION in run([program, "--version"]).stdout.split():
-            break
-    else:
-        raise RuntimeError(f"TEMPS_RELEASED does not list version {RELEASED_VERSION}")
-    if run(["git", "-C", CHECKOUT, "cat-file", "-e", RELEASED_COMMIT], check=False).returncode != 0:
-        raise RuntimeError(f"the packaging files of {RELEASED_VERSION} cannot be fetched from a checkout without history")
-    archive, source = WORK / "released.tar", WORK / "released-source"
+        if version in run([program, "--version"]).stdout.split():
+            return Path(program)
+    raise RuntimeError(f"TEMPS_RELEASED does not list version {version}")
+
+
+@functools.cache
+def released_packages(version: str) -> Path:
+    """Returns a directory like dist/ for a released version, made with the packaging files of its time."""
+    lines = (CHECKOUT / "tests/released/commits").read_text().splitlines()
+    commit = dict(line.split() for line in lines if not line.startswith("#"))[version]
+    if run(["git", "-C", CHECKOUT, "cat-file", "-e", commit], check=False).returncode != 0:
+        raise RuntimeError(f"the packaging files of {version} cannot be fetched from a checkout without history")
+    archive, source = WORK / f"{version}.tar", WORK / f"{version}-source"
     files = ["scripts", "packaging", "Cargo.toml", "LICENSE"]
-    run(["git", "-C", CHECKOUT, "archive", "--output", archive, RELEASED_COMMIT, *files])
+    run(["git", "-C", CHECKOUT, "archive", "--output", archive, commit, *files])
     run(["tar", "-xf", archive, f"--one-top-level={source}"])
-    return _pack("released", source, Path(program))
+    return _pack(version.replace(".", "-"), source, released_program(version))
 
 
 def debian_image() -> Path:

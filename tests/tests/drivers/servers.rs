@@ -63,6 +63,12 @@ fn upgrade_from_0_15_fails_no_request_timed() -> Result {
 
 #[test]
 #[ignore = "timed"]
+fn upgrade_from_0_16_with_both_databases_fails_no_request_timed() -> Result {
+    run_case("test_upgrade.Upgrade.test_upgrade_from_0_16_with_both_databases_fails_no_request")
+}
+
+#[test]
+#[ignore = "timed"]
 fn a_new_server_offers_only_ssh_timed() -> Result {
     run_case("test_world.RentedServers.test_a_new_server_offers_only_ssh")
 }
