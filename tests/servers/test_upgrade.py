@@ -81,7 +81,7 @@ class Upgrade(unittest.TestCase):
                 for database in ["db", "queue"]:
                     advice = f"{database} has an image from an earlier version"
                     self.assertIn(advice, world.run("temps doctor", check=False).stdout)
-                    print(world.run(f"temps databases update {database}", timeout=1200).stderr)
+                    print(world.run(f"temps databases update {database} -y", timeout=1200).stderr)
                     self.assertNotIn(advice, world.run("temps doctor", check=False).stdout)
                 world.run(f"echo 'Now with free shipping' >shop/greeting.txt && {old} deploy shop shop -y")
 
