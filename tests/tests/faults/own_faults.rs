@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::time::Duration;
 
 use temps_tests::app::App;
@@ -15,6 +16,7 @@ use temps_tests::{check, check_eq, faults, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PANIC_VARIABLE: &str = "TEMPS_TEST_PANIC_AT";
+const FAILED_ENTRY_EXIT_CODE: i32 = 11;
 
 fn await_status(node: &Node, host: &str, path: &str, status: u16) -> Result {
     wait::until(&format!("status {status} for {host}{path} from {}", node.name), TIMEOUT, || {
@@ -90,6 +92,15 @@ fn restarted_server_feeds_the_watchdog_and_gives_its_edge_updated_libraries() ->
     cluster.close()
 }
 
+/// Follows the last advice in the log of a stopped server, and starts it again.
+fn skip_named_entry(node: &mut Node) -> Result {
+    let log = node.log_tail(200);
+    let index =
+        log.rsplit("--skip-entry ").next().and_then(|rest| rest.split('`').next()).unwrap_or_default();
+    check!(node.command(&["--skip-entry", index])?.status()?.success(), "{}", node.log_tail(5));
+    node.restart()
+}
+
 /// The third node runs a program without the bug, so it applies the entry that the others skip.
 #[test]
 #[ignore = "slow"]
@@ -97,8 +108,11 @@ fn entry_that_panics_is_named_reported_and_skipped_without_a_split() -> Result {
     let mut cluster = Cluster::start_with(Backend::Processes, 3, "6s")?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
+    // Only the debug build reads the variable, and `TEMPS_BIN` may name an optimised program.
+    let debug_binary = Path::new(env!("CARGO_BIN_EXE_demo")).with_file_name("temps");
     for node in &mut cluster.nodes[..2] {
         node.kill()?;
+        node.use_binary(&debug_binary);
         node.variables = vec![(PANIC_VARIABLE, "SetMaintenance".to_owned())];
         node.restart()?;
     }
@@ -116,19 +130,21 @@ fn entry_that_panics_is_named_reported_and_skipped_without_a_split() -> Result {
             && http_client::get(nodes[2].config.edge_addr, "hello.localhost", "/")
                 .is_ok_and(|page| page.status == 503)
     })?;
-    let log = nodes[0].log_tail(200);
-    let index =
-        log.rsplit("--skip-entry ").next().and_then(|rest| rest.split('`').next()).unwrap_or_default();
     for node in &mut nodes[..2] {
         node.kill()?;
         await_status(node, "hello.localhost", "/", 200)?;
         check!(!node.command(&["--skip-entry", "1"])?.status()?.success(), "another entry can be skipped");
-        check!(node.command(&["--skip-entry", index])?.status()?.success(), "{}", node.log_tail(5));
-        node.restart()?;
+        skip_named_entry(node)?;
     }
 
     let [isolated, cli] = [cluster.cli_at(&[2]), cluster.cli_at(&[0, 1])];
     wait::until("the third node to be lost", TIMEOUT, || {
+        // The client may have sent its command again before it gave up, which adds a second such entry.
+        for node in &mut cluster.nodes[..2] {
+            if node.exit_code() == Some(FAILED_ENTRY_EXIT_CODE) {
+                _ = skip_named_entry(node);
+            }
+        }
         cli.text(&["nodes", "list"]).is_ok_and(|nodes| nodes.contains("lost"))
     })?;
     cli.text(&["deploy", "-p", "hello", &cluster.write_app(&App::quick("v2")?)?, "-y"])
