@@ -27,8 +27,8 @@ pub struct FailedEntry {
     pub index: Index,
     /// A message for operators: what happened, and what to do.
     pub explanation: String,
-    /// Callback that runs when applying a log entry panics. It should exit the process. The cluster state
-    /// stays locked during the call, so that nothing else can read a half-applied change.
+    /// Whether this is the node's first failure to apply this entry. It is false if an earlier run of the
+    /// server stopped at the same entry.
     pub is_new: bool,
 }
 
