@@ -177,9 +177,11 @@ impl Site {
         let bearer = format!("Bearer {}", self.cluster.cli().token);
         let headers = [("authorization", bearer.as_str()), ("content-type", "application/json")];
         let padding = Alphanumeric.sample_string(&mut rand::rng(), CHANGE_BYTES);
+        let today = self.clock.now().strftime("-%F").to_string();
         for count in 1..=CHANGES {
-            // Keep the last value short, because releases store it.
-            let value = format!("{count}{}", if count < CHANGES { &padding } else { "" });
+            // Keep the last value short, because releases store it. It must also be new, because Temps
+            // reports a value whose deployment was rolled back.
+            let value = format!("{count}{}", if count < CHANGES { &padding } else { &today });
             let path = "/api/v1/projects/hello/environments/production/variables";
             let body = json!({ "set": { "COUNT": value } }).to_string();
             let response = api.send(Method::PATCH, path, &headers, &body)?;
