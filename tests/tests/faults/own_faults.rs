@@ -92,11 +92,13 @@ fn restarted_server_feeds_the_watchdog_and_gives_its_edge_updated_libraries() ->
     cluster.close()
 }
 
-/// Follows the last advice in the log of a stopped server, and starts it again.
-fn skip_named_entry(node: &mut Node) -> Result {
+/// Returns the index of the entry that the server's log last advises to skip.
+fn named_entry(node: &Node) -> String {
     let log = node.log_tail(200);
-    let index =
-        log.rsplit("--skip-entry ").next().and_then(|rest| rest.split('`').next()).unwrap_or_default();
+    log.rsplit("--skip-entry ").next().and_then(|rest| rest.split('`').next()).unwrap_or_default().to_owned()
+}
+
+fn skip_and_restart(node: &mut Node, index: &str) -> Result {
     check!(node.command(&["--skip-entry", index])?.status()?.success(), "{}", node.log_tail(5));
     node.restart()
 }
@@ -130,11 +132,12 @@ fn entry_that_panics_is_named_reported_and_skipped_without_a_split() -> Result {
             && http_client::get(nodes[2].config.edge_addr, "hello.localhost", "/")
                 .is_ok_and(|page| page.status == 503)
     })?;
+    let index = named_entry(&nodes[0]);
     for node in &mut nodes[..2] {
         node.kill()?;
         await_status(node, "hello.localhost", "/", 200)?;
         check!(!node.command(&["--skip-entry", "1"])?.status()?.success(), "another entry can be skipped");
-        skip_named_entry(node)?;
+        skip_and_restart(node, &index)?;
     }
 
     let [isolated, cli] = [cluster.cli_at(&[2]), cluster.cli_at(&[0, 1])];
@@ -142,7 +145,7 @@ fn entry_that_panics_is_named_reported_and_skipped_without_a_split() -> Result {
         // The client may have sent its command again before it gave up, which adds a second such entry.
         for node in &mut cluster.nodes[..2] {
             if node.exit_code() == Some(FAILED_ENTRY_EXIT_CODE) {
-                _ = skip_named_entry(node);
+                _ = skip_and_restart(node, &named_entry(node));
             }
         }
         cli.text(&["nodes", "list"]).is_ok_and(|nodes| nodes.contains("lost"))
