@@ -11,6 +11,11 @@ pub fn temps_binary() -> Result<PathBuf> {
     find_binary("TEMPS_BIN", "temps")
 }
 
+/// Returns the debug build of `temps`, even if `$TEMPS_BIN` names an optimised program.
+pub fn debug_binary() -> Result<PathBuf> {
+    built_binary("temps")
+}
+
 /// Returns the sample application's binary: `$HELLO_BIN`, or the one built next to this executable.
 pub fn hello_binary() -> Result<PathBuf> {
     find_binary("HELLO_BIN", "hello")
@@ -23,9 +28,10 @@ pub fn sample_config() -> PathBuf {
 }
 
 fn find_binary(variable: &str, name: &str) -> Result<PathBuf> {
-    if let Some(path) = std::env::var_os(variable) {
-        return Ok(PathBuf::from(path));
-    }
+    std::env::var_os(variable).map_or_else(|| built_binary(name), |path| Ok(PathBuf::from(path)))
+}
+
+fn built_binary(name: &str) -> Result<PathBuf> {
     let current_exe = std::env::current_exe()?;
     // Test executables are one directory deeper than other binaries.
     let binary =

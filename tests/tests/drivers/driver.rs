@@ -28,7 +28,11 @@ pub(crate) fn run(driver: &str, arguments: &[&str]) -> Result {
 
 /// Returns the directory of the `temps` under test.
 pub(crate) fn program_dir() -> Result<String> {
-    let mut dir = path::absolute(paths::temps_binary()?)?;
+    directory_of(&paths::temps_binary()?)
+}
+
+pub(crate) fn directory_of(program: &Path) -> Result<String> {
+    let mut dir = path::absolute(program)?;
     dir.pop();
     Ok(dir.display().to_string())
 }

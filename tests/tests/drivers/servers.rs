@@ -1,8 +1,9 @@
 //! Creates and upgrades clusters on simulated servers, whose systems and engines take all the CPU.
 
 use temps_tests::error::Result;
+use temps_tests::paths;
 
-use crate::driver::{check_listed, program_dir, python_test_modules, read, run};
+use crate::driver::{check_listed, directory_of, program_dir, python_test_modules, read, run};
 
 #[test]
 #[ignore = "timed"]
@@ -45,14 +46,14 @@ fn tutorial_commands_work_as_written_timed() -> Result {
 #[test]
 #[ignore = "timed"]
 fn one_machine_behind_a_jump_host_timed() -> Result {
-    run("servers/run", &[debug_dir(), "test_upgrade.Upgrade.test_one_machine_behind_a_jump_host"])
+    run_case_on_debug_build("test_upgrade.Upgrade.test_one_machine_behind_a_jump_host")
 }
 
 /// This case needs the debug program for the same reason.
 #[test]
 #[ignore = "timed"]
 fn two_laptops_share_the_key_and_the_lock_timed() -> Result {
-    run("servers/run", &[debug_dir(), "test_upgrade.Upgrade.test_two_laptops_share_the_key_and_the_lock"])
+    run_case_on_debug_build("test_upgrade.Upgrade.test_two_laptops_share_the_key_and_the_lock")
 }
 
 #[test]
@@ -89,8 +90,8 @@ fn every_case_has_a_test() -> Result {
     check_listed(include_str!("servers.rs"), &cases)
 }
 
-fn debug_dir() -> &'static str {
-    env!("CARGO_BIN_EXE_demo").trim_end_matches("/demo")
+fn run_case_on_debug_build(name: &str) -> Result {
+    run("servers/run", &[&directory_of(&paths::debug_binary()?)?, name])
 }
 
 fn run_case(name: &str) -> Result {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
 use std::time::Duration;
 
 use temps_tests::app::App;
@@ -12,7 +11,7 @@ use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
 use temps_tests::error::{Context, Result, TestError};
 use temps_tests::services::webhook::WebhookReceiver;
-use temps_tests::{check, check_eq, faults, wait};
+use temps_tests::{check, check_eq, faults, paths, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PANIC_VARIABLE: &str = "TEMPS_TEST_PANIC_AT";
@@ -110,8 +109,8 @@ fn entry_that_panics_is_named_reported_and_skipped_without_a_split() -> Result {
     let mut cluster = Cluster::start_with(Backend::Processes, 3, "6s")?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let receiver = WebhookReceiver::subscribe(&cluster)?;
-    // Only the debug build reads the variable, and `TEMPS_BIN` may name an optimised program.
-    let debug_binary = Path::new(env!("CARGO_BIN_EXE_demo")).with_file_name("temps");
+    // Only the debug build reads the variable.
+    let debug_binary = paths::debug_binary()?;
     for node in &mut cluster.nodes[..2] {
         node.kill()?;
         node.use_binary(&debug_binary);
