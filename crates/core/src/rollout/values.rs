@@ -57,17 +57,41 @@ pub fn rotated_secrets(
     to: &Release,
     failed: Option<ReleaseId>,
 ) -> Variables {
-    let has_succeeded = |d: &&Deployment| {
-        let verdict = state.verdict(d.to);
-        let was_left = Some(d.to) == failed
-            || Some(d.to) != environment.current
-                && matches!(verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart);
-        // A deployment whose watch period was cut short counts only if its release has not been rolled back since.
-        d.phase == Phase::Succeeded && d.ended_at >= d.watch_until
-            || !was_left
-                && (d.phase == Phase::Succeeded || d.took_effect() && verdict == ReleaseVerdict::Good)
-    };
-    let deployments = state.deployments_of(environment.id).filter(has_succeeded);
+    secrets_changed_by(state, environment, to, |d| has_succeeded(state, environment, d, failed))
+}
+
+/// Like [`rotated_secrets`], but also includes the values of a release that is still being rolled out or watched.
+/// Such a value may be the reason for the rollback, so it is kept only if the operator asks for that.
+pub(crate) fn newest_secrets(state: &ClusterState, environment: &Environment, to: &Release) -> Variables {
+    secrets_changed_by(state, environment, to, |d| {
+        matches!(d.phase, Phase::Stepping | Phase::Watching) && !d.is_rollback()
+            || has_succeeded(state, environment, d, None)
+    })
+}
+
+fn has_succeeded(
+    state: &ClusterState,
+    environment: &Environment,
+    d: &Deployment,
+    failed: Option<ReleaseId>,
+) -> bool {
+    let verdict = state.verdict(d.to);
+    let was_left = Some(d.to) == failed
+        || Some(d.to) != environment.current
+            && matches!(verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart);
+    // A deployment whose watch period was cut short counts only if its release has not been rolled back since.
+    d.phase == Phase::Succeeded && d.ended_at >= d.watch_until
+        || !was_left && (d.phase == Phase::Succeeded || d.took_effect() && verdict == ReleaseVerdict::Good)
+}
+
+/// Returns the secrets of `to` that a later deployment has changed, if `counts` accepts that deployment.
+fn secrets_changed_by(
+    state: &ClusterState,
+    environment: &Environment,
+    to: &Release,
+    counts: impl Fn(&Deployment) -> bool,
+) -> Variables {
+    let deployments = state.deployments_of(environment.id).filter(|d| counts(d));
     let releases: Vec<_> = deployments.filter_map(|d| state.releases.get(&d.to)).collect();
     let project = state.project_of_environment(environment.id).unwrap_or_default();
     let layers = config_layers(state, project, Some(environment), &to.spec);

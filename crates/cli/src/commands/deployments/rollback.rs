@@ -22,8 +22,8 @@ pub struct RollbackArgs {
     /// of a different release
     #[arg(long, value_name = "ID|COMMIT", value_parser = parse_target)]
     to: Option<RollbackTarget>,
-    /// Keep the current values of secrets that have been rotated since the release ran. This is the default
-    /// in environments created with 0.17 or later
+    /// Keep the current values of secrets that have been rotated since the release ran. In environments
+    /// created with 0.17 or later, this is the default for values whose deployment has succeeded
     #[arg(long)]
     keep_secrets: bool,
     /// Restore the secret values that the release ran with. This is the default in environments created

@@ -97,6 +97,9 @@ impl ApplyContext<'_> {
             .ok_or_else(|| crate::apply::not_found(format!("deployment {target}")))?;
         self.check_shared_paths(project, release)?;
         let kept = match (self.state.releases.get(&release), secrets.unwrap_or(env.rotated_secrets())) {
+            (Some(original), RotatedSecrets::Keep) if secrets.is_some() => {
+                values::newest_secrets(self.state, env, original)
+            }
             (Some(original), RotatedSecrets::Keep) => {
                 values::rotated_secrets(self.state, env, original, None)
             }

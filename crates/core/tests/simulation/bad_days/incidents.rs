@@ -278,6 +278,24 @@ fn rollback_goes_back_in_code_and_keeps_a_rotated_secret() {
 }
 
 #[test]
+fn rollback_of_an_unfinished_deployment_keeps_its_secret_only_on_request() {
+    for phase in [Phase::Stepping, Phase::Watching] {
+        for (secrets, key) in [(None, "0"), (Some(RotatedSecrets::Keep), "1")] {
+            let mut day = Day::with(application(2));
+            day.set_secret(API_KEY, "1");
+            day.deploy_until(Behaviour::Good, phase);
+            let (project, environment) = names();
+            day.send(Command::Rollback { project, environment, to: None, secrets }).unwrap();
+            let rollback = DeploymentId(3);
+            day.run_until(|day| day.phase(rollback) == Phase::Succeeded);
+            let code = |id: ReleaseId| &day.state().releases[&id].source;
+            assert_eq!(code(day.state().deployments[&rollback].to), code(ReleaseId(1)));
+            assert_eq!(day.live_value(API_KEY), key, "{}", day.timeline());
+        }
+    }
+}
+
+#[test]
 fn value_of_a_failed_deployment_is_a_problem_until_it_is_applied_or_withdrawn() {
     for is_withdrawn in [false, true] {
         let mut day = Day::with(application(2));
