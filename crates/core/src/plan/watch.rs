@@ -24,9 +24,9 @@ pub(super) fn plan_end(
     now: Millis,
     plan: &mut Plan,
 ) -> bool {
-    let is_doubtful = is_doubtful(state, deployment, now);
+    let is_doubtful = analysis(state, deployment).is_some_and(|analysis| analysis.is_doubtful(now));
     let is_excused = failover::affects(state, environment.id, now);
-    if is_doubtful || is_excused {
+    if seems_to_fail(state, deployment, now) || is_excused {
         plan.schedule_wakeup(now.saturating_add(CHECK_INTERVAL));
     }
     if !plan.check_due(now, deployment.watch_until.unwrap_or(now))
@@ -69,8 +69,7 @@ pub(super) fn end(state: &ClusterState, deployment: &Deployment, now: Millis) ->
         return vec![stay];
     }
     let previous = deployment.from.filter(|previous| *previous != id && !state.verdict(*previous).is_bad());
-    let shared_rate = rules(state, deployment)
-        .and_then(|rules| Analysis::of_deployment(deployment, rules).shared_failure_rate(now));
+    let shared_rate = analysis(state, deployment).and_then(|analysis| analysis.shared_failure_rate(now));
     let blame = |(release, severity), cause| judge(release, ReleaseVerdict::Failing { severity }, cause);
     let shared_blame = previous.zip(shared_rate).map(|failure| blame(failure, None));
     [stay, blame((id, MINOR), Some(cause))].into_iter().chain(shared_blame).collect()
@@ -110,15 +109,21 @@ pub(super) fn awaits_verdict(
 ) -> bool {
     since.is_some_and(|since| now < since.saturating_add(VERDICT_TIME))
         && is_watched(state, deployment)
-        && is_doubtful(state, deployment, now)
+        && seems_to_fail(state, deployment, now)
 }
 
 fn is_watched(state: &ClusterState, deployment: &Deployment) -> bool {
     !deployment.is_promoted && rules(state, deployment).is_some_and(|rules| rules.watch > 0)
 }
 
-fn is_doubtful(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {
-    rules(state, deployment).is_some_and(|rules| Analysis::of_deployment(deployment, rules).is_doubtful(now))
+/// Whether the release's requests are failing. They may be too few to judge it by, as right after a short rollout.
+fn seems_to_fail(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {
+    analysis(state, deployment)
+        .is_some_and(|analysis| analysis.is_doubtful(now) || analysis.fails_too_often(1))
+}
+
+fn analysis<'a>(state: &'a ClusterState, deployment: &'a Deployment) -> Option<Analysis<'a>> {
+    rules(state, deployment).map(|rules| Analysis::of_deployment(deployment, rules))
 }
 
 fn rules<'a>(state: &'a ClusterState, deployment: &Deployment) -> Option<&'a RollbackRules> {

@@ -193,10 +193,13 @@ impl<'a> Analysis<'a> {
     /// Whether the release's failure rate is too high for it to pass. The rate may still be too low to cause
     /// a rollback.
     pub(crate) fn is_doubtful(&self, now: Millis) -> bool {
+        self.scored(now).is_suspect() || self.fails_too_often(self.rules.min_requests) && !self.is_probation
+    }
+
+    /// Whether the release has had `min_requests`, and too many of them have failed for it to pass.
+    pub(crate) fn fails_too_often(&self, min_requests: u64) -> bool {
         let failures = self.failures(&self.traffic.release_counts(self.release));
-        let fails_too_often = failures.total >= self.rules.min_requests
-            && failures.rate() > MAX_PASSING_RATE.max(self.rules.error_rate_floor);
-        self.scored(now).is_suspect() || fails_too_often && !self.is_probation
+        failures.total >= min_requests && failures.rate() > MAX_PASSING_RATE.max(self.rules.error_rate_floor)
     }
 
     /// Whether so many requests have succeeded that the release can be judged by them.

@@ -80,6 +80,26 @@ fn rolls_back_on_errors_after_last_step() {
 }
 
 #[test]
+fn next_deployment_waits_for_the_verdict_on_a_release_whose_first_requests_fail() {
+    for (errors_per_second, expected) in [(4, Phase::RolledBack), (0, Phase::Succeeded)] {
+        let mut cluster = with_first_release();
+        cluster.deploy_with_baseline(web_spec(3), 1_000);
+        cluster.replace_all_instances();
+        cluster.report_traffic(counts(1_000, 0), counts(3, 3));
+        cluster.deploy('c');
+        cluster.plan();
+        assert_eq!(cluster.phase_of(SECOND_DEPLOY), Phase::Watching);
+        for second in 1..=12 {
+            cluster.now += 1_000;
+            cluster.report_traffic(counts(1_000, 0), counts(3 + second * 4, 3 + second * errors_per_second));
+            cluster.plan();
+        }
+        assert_eq!(cluster.phase_of(SECOND_DEPLOY), expected);
+        assert_eq!(cluster.phase_of(DeploymentId(3)), Phase::Stepping);
+    }
+}
+
+#[test]
 fn burst_postpones_a_latency_rollback_until_the_deployment_must_end() {
     let responses = |count, millis| ReleaseCounts {
         latency: LatencyHistogram([(latency_bucket(millis), count)].into()),
