@@ -29,7 +29,7 @@ pub(super) fn add(list: &mut List<'_>, environment: &Environment) {
     let flags = owner.flags(state);
     let withdrawal = match environment.secrets.contains_key(first) {
         true => format!("run `temps secrets withdraw {first} {flags}`"),
-        false => "set the earlier one with `temps env`".to_owned(),
+        false => "undo your change with `temps env`".to_owned(),
     };
     let text = format!(
         "{name}: {} runs without the new value of {}, which deployment {deployment} had. To withdraw the value, {withdrawal}",

@@ -58,6 +58,7 @@ impl ProgressBoard {
             // stored.
             EventType::Built if !self.rows.is_empty() => return self.enter_phase(REPLACING_PHASE, now),
             EventType::Built => return self.enter_phase("copying the image", now),
+            EventType::RehearsalStarted => return self.enter_phase("rehearsing the release command", now),
             EventType::ReleaseCommandStarted => return self.enter_phase("running the release command", now),
             EventType::ReleaseCommandDone => return self.enter_phase(REPLACING_PHASE, now),
             EventType::Watching => return self.enter_phase("watching the release", now),
@@ -186,6 +187,7 @@ mod tests {
             ("building", "building the image  0s"),
             ("storing", "storing the image  0s"),
             ("built", "copying the image  0s"),
+            ("rehearsal_started", "rehearsing the release command  0s"),
             ("release_started", "running the release command  0s"),
             ("release_done", "replacing instances  0s"),
         ] {

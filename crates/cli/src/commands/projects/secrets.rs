@@ -134,6 +134,12 @@ fn read_variable_secret(
     name: String,
     file: Option<&Path>,
 ) -> Result<NewSecret, Failure> {
+    if let Some((name, _)) = name.split_once('=') {
+        return Err(Failure::usage(
+            "a secret's value does not belong on the command line, where other users could see it",
+        )
+        .help(format!("pass it on standard input:  temps secrets set {} < FILE", escape(name))));
+    }
     names::check_variable_name(&name).map_err(|error| {
         Failure::usage(escape(&error))
             .help("to use this name, store the secret as a file with --as-file (containers only)")

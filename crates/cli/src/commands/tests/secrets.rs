@@ -30,6 +30,9 @@ async fn reads_secret_from_file_or_stdin_and_never_prints_it() {
     }
     let output = user.run("secrets set tls.key").await;
     assert!(output.code == 2 && output.stderr.contains("--as-file"), "{output:?}");
+    let output = user.run("secrets set API_KEY=CANARY").await;
+    assert!(output.code == 2 && output.stderr.contains("temps secrets set API_KEY < FILE"), "{output:?}");
+    assert!(!output.stderr.contains("CANARY"), "{output:?}");
     assert_eq!(user.run("secrets rm DB_PASSWORD").await.code, 0);
     assert_eq!(user.cluster().secret_requests.last().unwrap().remove, ["DB_PASSWORD"]);
     assert_eq!(user.run("secrets retire tls.key").await.code, 0);
