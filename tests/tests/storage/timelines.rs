@@ -1,7 +1,9 @@
 //! The promotion of a copy that has missed a switchover, and so does not know the newest timeline.
 
 use temps_tests::cluster::Cluster;
-use temps_tests::databases::{self, DATABASE, Member, TIMEOUT, await_ready, query, run};
+use temps_tests::databases::{
+    self, DATABASE, Member, TIMEOUT, await_database, await_ready, holder_of, query, run,
+};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, faults, wait};
 
@@ -15,6 +17,7 @@ const LOST_TABLES: &str = "select count(*) from pg_tables where tablename = 'los
 fn postgres_archives_after_the_promotion_of_a_copy_that_missed_a_timeline() -> Result {
     let cluster = databases::start_cluster(3)?;
     let missed = promote_a_stale_copy(&cluster)?;
+    await_ready(&cluster)?;
     check!(timeline(&cluster)? > missed, "timeline {missed} was used again");
     query(&cluster, DATABASE, "create table kept as select 7")?;
     check_restore_across_a_switchover(&cluster)?;
@@ -26,6 +29,10 @@ fn postgres_archives_after_the_promotion_of_a_copy_that_missed_a_timeline() -> R
 fn postgres_of_0_16_with_a_reused_timeline_archives_after_an_update() -> Result {
     let mut cluster = start_old_cluster((0, 16))?;
     let missed = promote_a_stale_copy(&cluster)?;
+    // Temps 0.16 need not get the database ready, because the former primary cannot replicate the reused timeline.
+    await_database(&cluster.cli(), "the copies to run again", |database| {
+        holder_of(database, "synchronous").is_some() && holder_of(database, "stopped").is_none()
+    })?;
     check_eq!(timeline(&cluster)?, missed, "the timeline that Temps 0.16 has chosen");
     query(&cluster, DATABASE, "create table kept as select 7")?;
     upgrade_with_check(&mut cluster, 21, || Ok(()))?;
@@ -73,7 +80,6 @@ fn promote_a_stale_copy(cluster: &Cluster) -> Result<String> {
     for victim in &victims {
         cluster.engine(victim.node)?.remove(&victim.container.id)?;
     }
-    await_ready(cluster)?;
     Ok(missed)
 }
 
