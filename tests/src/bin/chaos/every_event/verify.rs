@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use temps_tests::cluster::Cluster;
-use temps_tests::cluster::deployment::{Deployment, Event, Instance};
+use temps_tests::cluster::deployment::{Deployment, Event, Instance, json_list, json_str};
 
 use super::scenario::ScenarioRun;
 use crate::round::INSTANCES;
@@ -69,7 +70,12 @@ impl RoundResult<'_> {
             )));
         }
         let mut duplicate_starts = deployment.instances_started_twice();
-        duplicate_starts.extend(unexpected_starts(self.instances_before, deployment, self.partition));
+        duplicate_starts.extend(unexpected_starts(
+            self.instances_before,
+            deployment,
+            self.partition,
+            |id, decision| self.decision_time(id, decision),
+        ));
         if !duplicate_starts.is_empty() {
             return Some(Violation::Duplicate(duplicate_starts.join(", ")));
         }
@@ -92,6 +98,13 @@ impl RoundResult<'_> {
             .map(|error| error.to_string())
             .or_else(|| self.timeline_mismatch())
             .map(Violation::WrongOutcome)
+    }
+
+    /// Returns when the leader made a decision about an instance, such as `withdrawn`.
+    fn decision_time(&self, id: &str, decision: &str) -> Option<Timestamp> {
+        let history = self.cluster.cli().json(&["deployments", "why", id]).ok()?;
+        let line = json_list(&history, "story").iter().find(|line| json_str(line, "kind") == decision)?;
+        json_str(line, "time").parse().ok()
     }
 
     /// Returns an error message if the nodes disagree on the timeline.
@@ -122,13 +135,15 @@ fn node_name_from_event<'a>(event: &'a Event, change: &str) -> Option<&'a str> {
     event.text.strip_prefix("Node ")?.strip_suffix(change).map(str::trim_end).filter(|_| kind_matches)
 }
 
-/// Finds instances that were started in a slot still held by another instance on a reachable node. An instance's
-/// departure is only recorded once its node acts on it, so after a node loss the replacement may appear first
-/// in the timeline.
+/// Finds instances that were started in a slot still held by another instance on a reachable node.
+///
+/// An instance's departure is only recorded once its node acts on it, so the replacement may appear first in the
+/// timeline. That is accepted after a node loss, or if the leader had withdrawn the instance before the start.
 fn unexpected_starts(
     instances_before: &[Instance],
     deployment: &Deployment,
     partition: Option<Partition<'_>>,
+    decision_time: impl Fn(&str, &str) -> Option<Timestamp>,
 ) -> Vec<String> {
     let instances_by_id: BTreeMap<&str, &Instance> = instances_before
         .iter()
@@ -156,10 +171,15 @@ fn unexpected_starts(
                 let occupants = slots.entry((new.release, new.slot)).or_default();
                 let vacating_ids = if lost_nodes.is_empty() { &departed_ids } else { &all_departed_ids };
                 let partition = partition.filter(|cut| index >= cut.events_before && cut.node != new.node);
+                let was_withdrawn = |old: &Instance| {
+                    let times = decision_time(&old.id, "withdrawn").zip(decision_time(id, "started"));
+                    times.is_some_and(|(withdrawn, started)| withdrawn < started)
+                };
                 let holds_slot = |old: &&&Instance| {
                     !vacating_ids.contains(old.id.as_str())
                         && !lost_nodes.contains(old.node.as_str())
                         && partition.is_none_or(|cut| cut.node != old.node)
+                        && !was_withdrawn(old)
                 };
                 if let Some(occupant) = occupants.iter().find(holds_slot) {
                     problems.push(format!("{id} was started while {} still held the same slot", occupant.id));
@@ -174,6 +194,7 @@ fn unexpected_starts(
 
 #[cfg(test)]
 mod tests {
+    use jiff::Timestamp;
     use temps_tests::cluster::deployment::{Deployment, Event, Instance};
 
     use super::{Partition, unexpected_starts};
@@ -200,6 +221,8 @@ mod tests {
             (&["starting i2", "crashed i2", "starting i3"], 0),
             (&["starting i4"], 1),
             (&["draining i1", "starting i4"], 0),
+            (&["withdrawn i1", "started i4", "starting i4", "draining i1"], 0),
+            (&["started i4", "starting i4", "withdrawn i1", "draining i1"], 1),
             (&["node_lost n1", "starting i4"], 0),
             (&["node_lost n3", "starting i4", "draining i1"], 0),
             (&["starting i4", "draining i1", "node_lost n3"], 1),
@@ -222,7 +245,12 @@ mod tests {
             let partition = lines.iter().enumerate().find_map(|(events_before, line)| {
                 Some(Partition { node: line.strip_prefix("partition ")?, events_before })
             });
-            let problems = unexpected_starts(&instances_before, &deployment, partition);
+            let decision_time = |id: &str, decision: &str| {
+                let (_, second) =
+                    lines.iter().zip(0..).find(|(line, _)| **line == format!("{decision} {id}"))?;
+                Timestamp::from_second(second).ok()
+            };
+            let problems = unexpected_starts(&instances_before, &deployment, partition, decision_time);
             assert_eq!(problems.len(), expected_count, "{lines:?}");
         }
     }
