@@ -1,7 +1,7 @@
 //! Sends a single HTTP request and verifies the response byte by byte.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -31,7 +31,7 @@ const MIN_EVENTS: usize = 2;
 #[derive(Debug)]
 pub(super) struct ConnectionPool {
     pub(super) address: SocketAddr,
-    idle_senders: Mutex<Vec<SendRequest<RequestBody>>>,
+    idle_senders: Mutex<Vec<(SendRequest<RequestBody>, Instant)>>,
     pub(super) http2: SharedConnection,
 }
 
@@ -57,23 +57,23 @@ impl ConnectionPool {
         Ok(sender)
     }
 
-    /// Returns an idle connection that the edge has not closed, or opens a new one. The edge may close idle
-    /// connections; that is not a failure, because nothing was sent on them.
-    async fn checkout(&self) -> RequestResult<SendRequest<RequestBody>> {
+    /// Returns an idle connection that the edge has not closed and how long it was idle, or opens a new one. The
+    /// edge may close idle connections; that is not a failure, because nothing was sent on them.
+    async fn checkout(&self) -> RequestResult<(SendRequest<RequestBody>, Option<Duration>)> {
         loop {
             let idle_sender = self.idle_senders.lock().pop();
-            let Some(mut sender) = idle_sender else {
-                return self.connect().await;
+            let Some((mut sender, idle_since)) = idle_sender else {
+                return Ok((self.connect().await?, None));
             };
             if sender.ready().await.is_ok() {
-                return Ok(sender);
+                return Ok((sender, Some(idle_since.elapsed())));
             }
         }
     }
 
     fn checkin(&self, sender: SendRequest<RequestBody>) {
         if !sender.is_closed() {
-            self.idle_senders.lock().push(sender);
+            self.idle_senders.lock().push((sender, Instant::now()));
         }
     }
 }
@@ -176,8 +176,16 @@ async fn send_request(
     request: Request<RequestBody>,
 ) -> RequestResult<Reply> {
     let reuse_connection = !matches!(kind, RequestKind::NewConnection | RequestKind::Order);
-    let mut sender = if reuse_connection { pool.checkout().await? } else { pool.connect().await? };
-    let response = sender.send_request(request).await.map_err(|error| reset_failure(&error))?;
+    let (mut sender, idle_time) =
+        if reuse_connection { pool.checkout().await? } else { (pool.connect().await?, None) };
+    let response = sender.send_request(request).await.map_err(|error| {
+        let mut failure = reset_failure(&error);
+        // This shows whether the request was sent just as the edge's idle timeout closed the connection.
+        if let Some(idle_time) = idle_time {
+            failure.detail = format!("{} (the connection had been idle for {idle_time:.1?})", failure.detail);
+        }
+        failure
+    })?;
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|error| reset_failure(&error))?.to_bytes();
     if reuse_connection {
