@@ -138,7 +138,7 @@ fn node_name_from_event<'a>(event: &'a Event, change: &str) -> Option<&'a str> {
 /// Finds instances that were started in a slot still held by another instance on a reachable node.
 ///
 /// An instance's departure is only recorded once its node acts on it, so the replacement may appear first in the
-/// timeline. That is accepted after a node loss, or if the leader had withdrawn the instance before the start.
+/// timeline. That is accepted if the leader had withdrawn the instance before the start.
 fn unexpected_starts(
     instances_before: &[Instance],
     deployment: &Deployment,
@@ -154,9 +154,6 @@ fn unexpected_starts(
     for instance in instances_before {
         slots.entry((instance.release, instance.slot)).or_default().push(instance);
     }
-    let vacates_slot = |event: &&Event| matches!(event.kind.as_str(), "draining" | "removed" | "crashed");
-    let all_departed_ids: BTreeSet<&str> =
-        deployment.events.iter().filter(vacates_slot).map(|event| event.instance.as_str()).collect();
     let (mut departed_ids, mut lost_nodes, mut problems) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (index, event) in deployment.events.iter().enumerate() {
         let id = event.instance.as_str();
@@ -169,14 +166,13 @@ fn unexpected_starts(
             ("starting", None) => problems.push(format!("{id} is not among the deployment's instances")),
             ("starting", Some(new)) => {
                 let occupants = slots.entry((new.release, new.slot)).or_default();
-                let vacating_ids = if lost_nodes.is_empty() { &departed_ids } else { &all_departed_ids };
                 let partition = partition.filter(|cut| index >= cut.events_before && cut.node != new.node);
                 let was_withdrawn = |old: &Instance| {
                     let times = decision_time(&old.id, "withdrawn").zip(decision_time(id, "started"));
                     times.is_some_and(|(withdrawn, started)| withdrawn < started)
                 };
                 let holds_slot = |old: &&&Instance| {
-                    !vacating_ids.contains(old.id.as_str())
+                    !departed_ids.contains(old.id.as_str())
                         && !lost_nodes.contains(old.node.as_str())
                         && partition.is_none_or(|cut| cut.node != old.node)
                         && !was_withdrawn(old)
@@ -224,7 +220,8 @@ mod tests {
             (&["withdrawn i1", "started i4", "starting i4", "draining i1"], 0),
             (&["started i4", "starting i4", "withdrawn i1", "draining i1"], 1),
             (&["node_lost n1", "starting i4"], 0),
-            (&["node_lost n3", "starting i4", "draining i1"], 0),
+            (&["node_lost n3", "starting i4", "draining i1"], 1),
+            (&["node_lost n3", "withdrawn i1", "started i4", "starting i4", "draining i1"], 0),
             (&["starting i4", "draining i1", "node_lost n3"], 1),
             (&["starting i9"], 1),
             (&["starting i2", "partition n2", "starting i3"], 0),
