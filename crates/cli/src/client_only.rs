@@ -48,10 +48,22 @@ struct IgnoredArgs {
 /// The entry point of the client-only program.
 #[must_use]
 pub fn client_main() -> ExitCode {
+    if cfg!(panic = "abort") {
+        exit_on_panic();
+    }
     match std::thread::Builder::new().stack_size(STACK_BYTES).spawn(run) {
         Ok(thread) => thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
         Err(error) => report(&Failure::other(format!("cannot start: {error}"))),
     }
+}
+
+/// Exits with Rust's usual code after a panic, because an abort could write secrets to a core dump.
+fn exit_on_panic() {
+    let print_message = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_message(panic);
+        std::process::exit(101);
+    }));
 }
 
 fn run() -> ExitCode {

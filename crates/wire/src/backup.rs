@@ -7,11 +7,13 @@
 //! Anybody who knows the public recovery key can encrypt such a file. So a backup is accepted only if its
 //! state contains the recovery key's verifier, a value that only the cluster and the key's owner know.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use temps_core::command::LOG_FORMAT;
-use temps_core::model::{ClusterState, Millis};
+use temps_core::model::{ClusterState, EnvironmentId, Millis, NodeId, ProjectId};
 use temps_identity::recovery::{RecoverySecret, encrypt};
 use temps_identity::recovery_files::RecoveryFiles;
 use temps_identity::seal::Seal;
@@ -45,6 +47,18 @@ pub struct BackupHeader {
     pub key_set_at: Millis,
     pub files: RecoveryFiles,
     log_format: u16,
+}
+
+/// What a backup contains, for display. Reading it does not need the large decoder of the whole state.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BackupSummary {
+    /// Creation time in Unix milliseconds.
+    pub created_at: Millis,
+    pub program_version: String,
+    pub domain: String,
+    pub node_names: Vec<String>,
+    pub project_count: usize,
+    pub environment_count: usize,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -111,7 +125,20 @@ struct StoredEra {
 }
 
 #[derive(Deserialize)]
-struct Payload {
+struct StoredSummary {
+    domain: String,
+    nodes: BTreeMap<NodeId, StoredNode>,
+    projects: BTreeMap<ProjectId, IgnoredAny>,
+    environments: BTreeMap<EnvironmentId, IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct StoredNode {
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Payload<State> {
     #[serde(rename = "taken")]
     created_at_ms: Millis,
     #[serde(rename = "program")]
@@ -119,7 +146,7 @@ struct Payload {
     ca: String,
     ca_key: String,
     hash: String,
-    state: ClusterState,
+    state: State,
 }
 
 impl Backup {
@@ -155,7 +182,8 @@ impl Backup {
         let encoded = codec::encode(&payload);
         // Verify now that the payload decodes, because the encrypted file cannot be checked without the
         // secret key.
-        if !codec::decode::<Payload>(&encoded).is_ok_and(|decoded| decoded.state == self.state) {
+        if !codec::decode::<Payload<ClusterState>>(&encoded).is_ok_and(|decoded| decoded.state == self.state)
+        {
             return Err(BackupError::Corrupt(
                 "the cluster state differs from the original after being encoded and decoded".to_owned(),
             ));
@@ -170,12 +198,8 @@ impl Backup {
     /// # Errors
     /// See [`BackupError`].
     pub fn read(file: &[u8], key: &RecoverySecret) -> Result<Self, BackupError> {
-        let (header, bytes) = open(file, key)?;
-        if header.log_format > LOG_FORMAT {
-            return Err(BackupError::TooNew { program_version: header.program_version });
-        }
         let Payload { created_at_ms: created_at, temps_version: program_version, ca, ca_key, hash, state } =
-            codec::decode(&bytes).map_err(|e| corrupt_error(&e))?;
+            read_payload::<ClusterState>(file, key)?;
         // Compare hashes only within one Temps version, because other versions may have different fields.
         if program_version == env!("CARGO_PKG_VERSION") && state.hash() != hash {
             return Err(corrupt_error(&"its cluster state does not match the stored hash"));
@@ -192,6 +216,37 @@ impl BackupHeader {
     pub fn read(file: &[u8], key: &RecoverySecret) -> Result<Self, BackupError> {
         open(file, key).map(|(header, _)| header)
     }
+}
+
+impl BackupSummary {
+    /// Decrypts a backup and verifies its origin. The encryption is authenticated, so any change to the file
+    /// is detected. Unlike [`Backup::read`], this does not prove that this version can decode every record.
+    ///
+    /// # Errors
+    /// See [`BackupError`].
+    pub fn read(file: &[u8], key: &RecoverySecret) -> Result<Self, BackupError> {
+        let Payload { created_at_ms, temps_version, state, .. } = read_payload::<StoredSummary>(file, key)?;
+        Ok(Self {
+            created_at: created_at_ms,
+            program_version: temps_version,
+            domain: state.domain,
+            node_names: state.nodes.into_values().map(|node| node.name).collect(),
+            project_count: state.projects.len(),
+            environment_count: state.environments.len(),
+        })
+    }
+}
+
+/// Opens a backup whose log format this version knows, and decodes its state as `State`.
+fn read_payload<State: DeserializeOwned>(
+    file: &[u8],
+    key: &RecoverySecret,
+) -> Result<Payload<State>, BackupError> {
+    let (header, bytes) = open(file, key)?;
+    if header.log_format > LOG_FORMAT {
+        return Err(BackupError::TooNew { program_version: header.program_version });
+    }
+    codec::decode(&bytes).map_err(|e| corrupt_error(&e))
 }
 
 /// Decrypts a backup, checks that it contains the verifier of `key`, and returns its header and encoded
@@ -249,7 +304,7 @@ mod tests {
     use temps_identity::recovery::{RecoverySecret, encrypt};
     use temps_identity::{AgeError, NodeIdentity};
 
-    use super::{Backup, BackupError, LOG_FORMAT, MAGIC, contains};
+    use super::{Backup, BackupError, BackupSummary, LOG_FORMAT, MAGIC, contains};
 
     fn backup(version: u16, key: &RecoverySecret) -> Backup {
         let (recipient, verifier) = (key.recipient(), key.verifying_key());
@@ -274,6 +329,7 @@ mod tests {
             let mut corrupt_file = file.clone();
             corrupt_file[index] ^= 4;
             assert!(Backup::read(&corrupt_file, &key).is_err(), "byte {index}");
+            assert!(BackupSummary::read(&corrupt_file, &key).is_err(), "byte {index}");
         }
         let result = Backup::read(&file, &RecoverySecret::random());
         assert!(matches!(result, Err(BackupError::Encryption(AgeError::WrongKey))));
@@ -283,6 +339,7 @@ mod tests {
         }
         let newer_file = backup(LOG_FORMAT + 1, &key).write(&key.recipient()).unwrap();
         assert!(matches!(Backup::read(&newer_file, &key), Err(BackupError::TooNew { .. })));
+        assert!(matches!(BackupSummary::read(&newer_file, &key), Err(BackupError::TooNew { .. })));
     }
 
     #[test]
@@ -293,6 +350,7 @@ mod tests {
         for forged in [foreign, keyless, backup(LOG_FORMAT + 1, &RecoverySecret::random())] {
             let file = forged.write(&key.recipient()).unwrap();
             assert!(matches!(Backup::read(&file, &key), Err(BackupError::Foreign)));
+            assert!(matches!(BackupSummary::read(&file, &key), Err(BackupError::Foreign)));
         }
     }
 
@@ -304,11 +362,20 @@ mod tests {
     }
 
     #[test]
-    fn backups_of_released_versions_prove_their_origin() {
+    fn backups_of_released_versions_prove_their_origin_and_match_their_summary() {
         for version in ["0.7.0", "0.15.0", "0.16.0"] {
             let read = |name: &str| std::fs::read(format!("../../tests/released/{version}/{name}")).unwrap();
             let key = String::from_utf8(read("recovery.key")).unwrap().parse().unwrap();
-            assert_eq!(Backup::read(&read("backup.age"), &key).unwrap().program_version, version);
+            let Backup { created_at, state, .. } = Backup::read(&read("backup.age"), &key).unwrap();
+            let expected = BackupSummary {
+                created_at,
+                program_version: version.to_owned(),
+                node_names: state.nodes.values().map(|node| node.name.clone()).collect(),
+                project_count: state.projects.len(),
+                environment_count: state.environments.len(),
+                domain: state.domain,
+            };
+            assert_eq!(BackupSummary::read(&read("backup.age"), &key).unwrap(), expected);
         }
     }
 }

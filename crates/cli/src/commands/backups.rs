@@ -13,7 +13,7 @@ use serde_json::json;
 use temps_core::text;
 use temps_identity::recovery::RecoverySecret;
 use temps_project::text_file;
-use temps_wire::backup::Backup;
+use temps_wire::backup::{Backup, BackupSummary};
 use temps_wire::client::Client;
 use temps_wire::proto::SaveBackupRequest;
 
@@ -135,13 +135,18 @@ fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Fa
     let bytes = std::fs::read(&path).map_err(|error| {
         Failure::usage(format!("cannot read {}: {error}", escape(&path.display().to_string())))
     })?;
-    let backup = Backup::read(&bytes, &key).map_err(Failure::usage)?;
-    let (state, version) = (&backup.state, escape(&backup.program_version));
-    let nodes: Vec<_> = state.nodes.values().map(|node| escape(&node.name)).collect();
+    // Only the full program restores backups, so only it has to prove that it can decode every record. That
+    // decoder would add about 4 MB to the client.
+    if !cfg!(feature = "client") {
+        Backup::read(&bytes, &key).map_err(Failure::usage)?;
+    }
+    let backup = BackupSummary::read(&bytes, &key).map_err(Failure::usage)?;
+    let version = escape(&backup.program_version);
+    let nodes: Vec<_> = backup.node_names.iter().map(|name| escape(name)).collect();
     if console.screen.is_json() {
         console.screen.print_json(&json!({
-            "taken_ms": backup.created_at, "program": backup.program_version, "domain": state.domain, "nodes": nodes,
-            "projects": state.projects.len(), "environments": state.environments.len(),
+            "taken_ms": backup.created_at, "program": backup.program_version, "domain": backup.domain, "nodes": nodes,
+            "projects": backup.project_count, "environments": backup.environment_count,
         }))?;
         return Ok(Code::Success);
     }
@@ -152,10 +157,10 @@ fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Fa
     });
     console.screen.print(&format!(
         "The backup is intact.\n\ntaken         {created_at}, by temps {version}\ndomain        {}\nmachines      {}\nprojects      {}\nenvironments  {}",
-        escape(&state.domain),
+        escape(&backup.domain),
         nodes.join(", "),
-        state.projects.len(),
-        state.environments.len(),
+        backup.project_count,
+        backup.environment_count,
     ))?;
     Ok(Code::Success)
 }
