@@ -237,6 +237,19 @@ impl BackupSummary {
     }
 }
 
+impl From<Backup> for BackupSummary {
+    fn from(Backup { created_at, program_version, state, .. }: Backup) -> Self {
+        Self {
+            created_at,
+            program_version,
+            domain: state.domain,
+            node_names: state.nodes.values().map(|node| node.name.clone()).collect(),
+            project_count: state.projects.len(),
+            environment_count: state.environments.len(),
+        }
+    }
+}
+
 /// Opens a backup whose log format this version knows, and decodes its state as `State`.
 fn read_payload<State: DeserializeOwned>(
     file: &[u8],
@@ -366,16 +379,9 @@ mod tests {
         for version in ["0.7.0", "0.15.0", "0.16.0"] {
             let read = |name: &str| std::fs::read(format!("../../tests/released/{version}/{name}")).unwrap();
             let key = String::from_utf8(read("recovery.key")).unwrap().parse().unwrap();
-            let Backup { created_at, state, .. } = Backup::read(&read("backup.age"), &key).unwrap();
-            let expected = BackupSummary {
-                created_at,
-                program_version: version.to_owned(),
-                node_names: state.nodes.values().map(|node| node.name.clone()).collect(),
-                project_count: state.projects.len(),
-                environment_count: state.environments.len(),
-                domain: state.domain,
-            };
-            assert_eq!(BackupSummary::read(&read("backup.age"), &key).unwrap(), expected);
+            let backup = Backup::read(&read("backup.age"), &key).unwrap();
+            assert_eq!(backup.program_version, version);
+            assert_eq!(BackupSummary::read(&read("backup.age"), &key).unwrap(), backup.into());
         }
     }
 }

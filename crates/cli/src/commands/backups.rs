@@ -137,10 +137,12 @@ fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Fa
     })?;
     // Only the full program restores backups, so only it has to prove that it can decode every record. That
     // decoder would add about 4 MB to the client.
-    if !cfg!(feature = "client") {
-        Backup::read(&bytes, &key).map_err(Failure::usage)?;
+    let backup = if cfg!(feature = "client") {
+        BackupSummary::read(&bytes, &key)
+    } else {
+        Backup::read(&bytes, &key).map(BackupSummary::from)
     }
-    let backup = BackupSummary::read(&bytes, &key).map_err(Failure::usage)?;
+    .map_err(Failure::usage)?;
     let version = escape(&backup.program_version);
     let nodes: Vec<_> = backup.node_names.iter().map(|name| escape(name)).collect();
     if console.screen.is_json() {
