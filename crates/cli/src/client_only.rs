@@ -5,6 +5,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use temps_deploy::screen::leave_raw_mode;
 
 use crate::exit::{Code, Failure};
 use crate::program::{block_on, command_line, parse_args};
@@ -57,10 +58,12 @@ pub fn client_main() -> ExitCode {
     }
 }
 
-/// Exits with Rust's usual code after a panic, because an abort could write secrets to a core dump.
+/// After a panic, restores the terminal and exits with Rust's usual code. An abort could write secrets to a
+/// core dump.
 fn exit_on_panic() {
     let print_message = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        leave_raw_mode();
         print_message(panic);
         std::process::exit(101);
     }));

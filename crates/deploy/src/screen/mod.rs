@@ -12,7 +12,7 @@ use temps_core::text::escape::escape_json;
 
 pub use colour::{ColourMode, Tone};
 pub use temps_core::text::escape::{escape, escape_bytes};
-pub use terminal::{RawModeGuard, ResizeEvents, enable_escape_codes, terminal_size};
+pub use terminal::{RawModeGuard, ResizeEvents, enable_escape_codes, leave_raw_mode, terminal_size};
 
 use crate::exit::{Code, Failure};
 

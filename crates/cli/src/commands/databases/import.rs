@@ -192,7 +192,7 @@ async fn import_with_old_version(
     dump: Box<dyn BufRead + Send>,
 ) -> Result<Code, Failure> {
     let (output, input) = open(&console.client()?, database, "import").await?;
-    forward_input(Box::new(dump.chain(END_OF_DUMP)), input)?;
+    forward_input(Box::new(dump.chain(END_OF_DUMP)), input);
     receive(&mut console.screen, output, |_, _| Ok(())).await?;
     console.screen.warn(&escape(&format!(
         "{database} or the cluster is not fully upgraded, so the role app may bypass row-level security; \

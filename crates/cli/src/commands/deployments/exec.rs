@@ -138,7 +138,7 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
     let _raw_mode = if has_terminal { Some(RawModeGuard::enter()?) } else { None };
     let mut resize_events = if has_terminal { Some(ResizeEvents::new()?) } else { None };
     let resize_tx = input_tx.downgrade();
-    forward_input(console.screen.take_input(), input_tx)?;
+    forward_input(console.screen.take_input(), input_tx);
     loop {
         let next_resize = async {
             match &mut resize_events {
@@ -206,8 +206,8 @@ fn current_size() -> TerminalSize {
 pub(in crate::commands) fn forward_input(
     mut input: Box<dyn BufRead + Send>,
     input_tx: mpsc::Sender<CommandInput>,
-) -> Result<(), Failure> {
-    let thread = std::thread::Builder::new().spawn(move || {
+) {
+    std::thread::spawn(move || {
         let mut buf = vec![0; READ_BUFFER_BYTES];
         while let Ok(n @ 1..) = input.read(&mut buf) {
             let message = CommandInput { typed: buf[..n].to_vec().into(), ..CommandInput::default() };
@@ -216,9 +216,6 @@ pub(in crate::commands) fn forward_input(
             }
         }
     });
-    thread
-        .map(drop)
-        .map_err(|error| Failure::other(format!("cannot start a thread to read the input: {error}")))
 }
 
 fn print_output(screen: &mut Screen, output: &CommandOutput) -> Result<(), Failure> {

@@ -202,7 +202,7 @@ async fn relay_push(
     let client = console.client()?;
     let rpc = |mut api: Api, input| async move { api.push(input).await };
     let (mut responses, input_tx) = open_stream(&client, start, rpc).await?;
-    forward_input(input, input_tx)?;
+    forward_input(input, input_tx);
     loop {
         match responses.message().await {
             Ok(Some(CommandOutput { exit_code: Some(0), .. })) => return Ok(Code::Success),

@@ -27,23 +27,17 @@ impl ResizeEvents {
     }
 }
 
-/// Keeps the terminal in raw mode until dropped: input is not echoed, and Ctrl-C does not interrupt this
-/// process.
-pub struct RawModeGuard(Termios);
+pub(super) type Mode = Termios;
 
-impl RawModeGuard {
-    pub fn enter() -> io::Result<Self> {
-        let original_mode = tcgetattr(io::stdin())?;
-        let mut raw_mode = original_mode.clone();
-        raw_mode.make_raw();
-        tcsetattr(io::stdin(), OptionalActions::Now, &raw_mode)?;
-        Ok(Self(original_mode))
-    }
+/// Switches to raw mode, and returns the previous mode.
+pub(super) fn enter_raw_mode() -> io::Result<Mode> {
+    let original_mode = tcgetattr(io::stdin())?;
+    let mut raw_mode = original_mode.clone();
+    raw_mode.make_raw();
+    set_mode(&raw_mode)?;
+    Ok(original_mode)
 }
 
-impl Drop for RawModeGuard {
-    fn drop(&mut self) {
-        // This only fails if the terminal has been closed.
-        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
-    }
+pub(super) fn set_mode(mode: &Mode) -> io::Result<()> {
+    Ok(tcsetattr(io::stdin(), OptionalActions::Now, mode)?)
 }

@@ -50,26 +50,20 @@ impl ResizeEvents {
     }
 }
 
-/// Keeps the console in raw mode until dropped: input is not echoed, keys arrive as escape codes, and Ctrl-C
-/// does not interrupt this process.
-pub struct RawModeGuard {
+pub(super) struct Mode {
     console: ConsoleMode,
-    original_mode: u32,
+    flags: u32,
 }
 
-impl RawModeGuard {
-    pub fn enter() -> io::Result<Self> {
-        let console = ConsoleMode::from(Handle::current_in_handle()?);
-        let original_mode = console.mode()?;
-        let line_editing = ENABLE_PROCESSED_INPUT | ENABLE_LINE_INPUT | ENABLE_ECHO_INPUT;
-        console.set_mode(original_mode & !line_editing | ENABLE_VIRTUAL_TERMINAL_INPUT)?;
-        Ok(Self { console, original_mode })
-    }
+/// Switches to raw mode, in which keys arrive as escape codes, and returns the previous mode.
+pub(super) fn enter_raw_mode() -> io::Result<Mode> {
+    let console = ConsoleMode::from(Handle::current_in_handle()?);
+    let flags = console.mode()?;
+    let line_editing = ENABLE_PROCESSED_INPUT | ENABLE_LINE_INPUT | ENABLE_ECHO_INPUT;
+    console.set_mode(flags & !line_editing | ENABLE_VIRTUAL_TERMINAL_INPUT)?;
+    Ok(Mode { console, flags })
 }
 
-impl Drop for RawModeGuard {
-    fn drop(&mut self) {
-        // This only fails if the console has been closed.
-        let _ = self.console.set_mode(self.original_mode);
-    }
+pub(super) fn set_mode(mode: &Mode) -> io::Result<()> {
+    mode.console.set_mode(mode.flags)
 }
