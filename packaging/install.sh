@@ -112,6 +112,26 @@ install_debian() {
     say '  temps login HOST:7400 --token-stdin'
 }
 
+# Copies the unpacked package into the prefix. If that fails, the program that was installed before still works.
+copy_files() {
+    $as_root mkdir -p "$prefix/bin" || return
+    # Copy only the contents, because a directory such as share/man may be a symbolic link, which cp would refuse.
+    for directory in "$work"/files/share/*; do
+        target=$prefix/share/${directory##*/}
+        $as_root mkdir -p "$target" || return
+        $as_root cp -RP "$directory/." "$target/" || return
+    done
+    # Rename each complete copy into place. This also works while the old program is running.
+    partial=$prefix/bin/.temps-partial
+    for program in "$work"/files/bin/*; do
+        $as_root rm -f "$partial" || return
+        if ! $as_root cp -RP "$program" "$partial" || ! $as_root mv -f "$partial" "$prefix/bin/${program##*/}"; then
+            $as_root rm -f "$partial"
+            return 1
+        fi
+    done
+}
+
 install_files() {
     if [ "$system" = windows ]; then
         has unzip || fail 'there is no unzip, without which the package cannot be unpacked'
@@ -134,11 +154,7 @@ install_files() {
         [ "$client" = yes ] || fail 'the full program does not run here; it needs glibc 2.28 or newer. To install only the client, pass --client.'
         fail 'the program does not run here; build Temps from source on this system'
     }
-    $as_root mkdir -p "$prefix" || fail "cannot create $prefix"
-    # A program that runs cannot be written to, but another can take its place.
-    $as_root rm -f "$prefix/bin/temps$suffix" "$prefix/bin/git-remote-temps$suffix" ||
-        fail "cannot replace the program in $prefix; run this as its owner, or choose another --prefix"
-    $as_root cp -RP "$work/files/." "$prefix/" || fail "cannot write to $prefix"
+    copy_files || fail "cannot write to $prefix; check its free space and its owner, or choose another --prefix"
     say ''
     say "Installed $version in $prefix."
     case :$PATH: in
