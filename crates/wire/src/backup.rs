@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn backups_of_released_versions_prove_their_origin_and_match_their_summary() {
-        for version in ["0.7.0", "0.15.0", "0.16.0"] {
+        for version in ["0.7.0", "0.15.0", "0.16.0", "0.17.0"] {
             let read = |name: &str| std::fs::read(format!("../../tests/released/{version}/{name}")).unwrap();
             let key = String::from_utf8(read("recovery.key")).unwrap().parse().unwrap();
             let backup = Backup::read(&read("backup.age"), &key).unwrap();

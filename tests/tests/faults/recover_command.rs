@@ -92,7 +92,7 @@ fn one_command_recovers_a_cluster_but_never_a_living_one() -> Result {
 #[ignore = "slow"]
 fn one_command_recovers_the_backups_of_released_versions() -> Result {
     let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
-    for (version, name) in [("0.7.0", "n4"), ("0.15.0", "n5"), ("0.16.0", "n6")] {
+    for (version, name) in [("0.7.0", "n4"), ("0.15.0", "n5"), ("0.16.0", "n6"), ("0.17.0", "n7")] {
         cluster.nodes[0].destroy()?;
         cluster.nodes[0] = cluster.new_node(name, "15s")?;
         let dir = format!("{}/released/{version}", env!("CARGO_MANIFEST_DIR"));
