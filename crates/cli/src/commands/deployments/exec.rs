@@ -19,6 +19,7 @@ use crate::commands::{Console, parse_deployment_number, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{RawModeGuard, ResizeEvents, Screen, escape, terminal_size};
 use crate::settings::Target;
+use crate::watch::wait_for_interrupt;
 
 const READ_BUFFER_BYTES: usize = 16 * 1024;
 /// Number of input messages buffered for a slow connection.
@@ -139,6 +140,7 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
     let mut resize_events = if has_terminal { Some(ResizeEvents::new()?) } else { None };
     let resize_tx = input_tx.downgrade();
     forward_input(console.screen.take_input(), input_tx);
+    let mut interrupt = std::pin::pin!(wait_for_interrupt());
     loop {
         let next_resize = async {
             match &mut resize_events {
@@ -147,6 +149,8 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
             }
         };
         tokio::select! {
+            // Return instead of dying from the signal, which would leave the terminal in raw mode.
+            () = &mut interrupt, if has_terminal => return Ok(Code::Interrupted),
             message = responses.message() => match message {
                 Ok(Some(CommandOutput { exit_code: Some(code), .. })) => {
                     if console.screen.is_json() {
