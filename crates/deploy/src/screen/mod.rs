@@ -134,8 +134,15 @@ impl Screen {
         self.note(&format!("{prefix} {line}"));
     }
 
-    /// Reads stdin to the end.
+    /// Reads stdin to the end. If stdin is a terminal, first tells the user how to end the input.
     pub fn read_input(&mut self) -> io::Result<Vec<u8>> {
+        if self.options.is_tty.stdin {
+            let keys = if cfg!(windows) { "Ctrl-Z and Enter" } else { "Ctrl-D" };
+            self.note(&format!("Type or paste the input, and end it with {keys} on a new line."));
+            self.note(
+                "It will be visible. To keep a secret off the screen, pass it through a pipe or a file.",
+            );
+        }
         let mut bytes = Vec::new();
         self.input.read_to_end(&mut bytes)?;
         Ok(bytes)

@@ -47,7 +47,12 @@ pub struct LogoutArgs {
 
 pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -> Result<Code, Failure> {
     let text = read_token(console, &args)?;
-    let token = connection::parse_token(&text, &Origin::Flag("the command line"))?;
+    let origin = match (&args.token, &args.token_file) {
+        (Some(_), _) => Origin::Flag("the command line"),
+        (None, Some(path)) => Origin::File(path.clone()),
+        (None, None) => Origin::Flag("stdin"),
+    };
+    let token = connection::parse_token(&text, &origin)?;
     let client = connection::connect(args.endpoints.clone(), &token, &console.settings);
     // Store the token only after a node has accepted it.
     let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;

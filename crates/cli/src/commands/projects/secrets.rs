@@ -210,12 +210,13 @@ async fn update(
     } else if no_change {
         console.screen.print("Nothing changed.")?;
     } else {
-        console.screen.print(&format!("{summary}. The change takes effect with the next deployment."))?;
-        console.screen.note(&format!(
-            "To apply the change now:  temps restart -p {} -e {}",
-            escape(&request.project),
-            escape(&request.environment)
-        ));
+        let (project, environment) = (escape(&request.project), escape(&request.environment));
+        console.screen.print(&format!(
+            "{summary} in {project} ({environment}). The change takes effect with the next deployment."
+        ))?;
+        console
+            .screen
+            .note(&format!("To apply the change now:  temps restart -p {project} -e {environment}"));
     }
     Ok(Code::Success)
 }
