@@ -122,13 +122,10 @@ copy_files() {
         $as_root cp -RP "$directory/." "$target/" || return
     done
     # Rename each complete copy into place. This also works while the old program is running.
-    partial=$prefix/bin/.temps-partial
+    partial=$prefix/bin/.temps-${work##*/}
     for program in "$work"/files/bin/*; do
-        $as_root rm -f "$partial" || return
-        if ! $as_root cp -RP "$program" "$partial" || ! $as_root mv -f "$partial" "$prefix/bin/${program##*/}"; then
-            $as_root rm -f "$partial"
-            return 1
-        fi
+        $as_root cp -RP "$program" "$partial" || return
+        $as_root mv -f "$partial" "$prefix/bin/${program##*/}" || return
     done
 }
 
@@ -170,7 +167,7 @@ install_files() {
 }
 
 main() {
-    base='' prefix='' signer='' client=no suffix=''
+    base='' prefix='' signer='' client=no suffix='' partial=''
     while [ $# -gt 0 ]; do
         case $1 in
             --prefix)
@@ -224,7 +221,7 @@ main() {
 
     umask 022
     work=$(mktemp -d)
-    trap 'rm -rf "$work"' EXIT
+    trap 'rm -rf "$work"; [ -z "$partial" ] || $as_root rm -f "$partial"' EXIT
     trap 'exit 130' INT TERM
     get SHA256SUMS
     check_signature
