@@ -5,10 +5,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
-use temps_deploy::screen::leave_raw_mode;
 
 use crate::exit::{Code, Failure};
 use crate::program::{block_on, command_line, parse_args};
+use crate::screen::leave_raw_mode;
 use crate::{Commands, GlobalArgs};
 
 /// Windows gives the main thread only 1 MB.

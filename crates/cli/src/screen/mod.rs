@@ -12,7 +12,7 @@ pub use colour::ColourChoice;
 pub(crate) use table::Table;
 pub(crate) use temps_deploy::screen::{
     ColourMode, ConfirmMode, OutputFormat, OutputOptions, RawModeGuard, ResizeEvents, Screen, Tone, TtyFlags,
-    escape, escape_bytes, terminal_size,
+    escape, escape_bytes, leave_raw_mode, terminal_size,
 };
 
 /// Derives the output options from this process's standard streams and environment variables.

@@ -17,7 +17,8 @@ use tonic::{Response, Status, Streaming};
 use super::why::parse_instance_id;
 use crate::commands::{Console, parse_deployment_number, versions};
 use crate::exit::{Code, Failure};
-use crate::screen::{RawModeGuard, ResizeEvents, Screen, escape, terminal_size};
+use crate::program::block_on;
+use crate::screen::{RawModeGuard, ResizeEvents, Screen, escape, leave_raw_mode, terminal_size};
 use crate::settings::Target;
 use crate::watch::wait_for_interrupt;
 
@@ -131,6 +132,7 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
     if has_terminal {
         start.terminal = Some(current_size());
         start.terminal_kind = console.settings.env_vars.get("TERM").unwrap_or_else(|| "xterm".to_owned());
+        exit_on_interrupt();
     }
     let client = console.client()?;
     let rpc = |mut api: Api, input| async move { api.run_command(input).await };
@@ -140,7 +142,6 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
     let mut resize_events = if has_terminal { Some(ResizeEvents::new()?) } else { None };
     let resize_tx = input_tx.downgrade();
     forward_input(console.screen.take_input(), input_tx);
-    let mut interrupt = std::pin::pin!(wait_for_interrupt());
     loop {
         let next_resize = async {
             match &mut resize_events {
@@ -149,8 +150,6 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
             }
         };
         tokio::select! {
-            // Return instead of dying from the signal, which would leave the terminal in raw mode.
-            () = &mut interrupt, if has_terminal => return Ok(Code::Interrupted),
             message = responses.message() => match message {
                 Ok(Some(CommandOutput { exit_code: Some(code), .. })) => {
                     if console.screen.is_json() {
@@ -174,6 +173,18 @@ async fn attach(console: &mut Console, mut start: StartCommand, no_terminal: boo
             }
         }
     }
+}
+
+/// Restores the terminal and exits when a signal arrives, which would otherwise leave the terminal in raw mode.
+/// This needs its own thread, because the command's thread blocks while the terminal accepts no output.
+fn exit_on_interrupt() {
+    std::thread::spawn(|| {
+        block_on(async {
+            wait_for_interrupt().await;
+            leave_raw_mode();
+            std::process::exit(Code::Interrupted.number().into())
+        })
+    });
 }
 
 /// Opens a command stream to a node. The start message is sent once, after the node has responded, so a retry
