@@ -46,13 +46,7 @@ pub struct LogoutArgs {
 }
 
 pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -> Result<Code, Failure> {
-    let text = read_token(console, &args)?;
-    let origin = match (&args.token, &args.token_file) {
-        (Some(_), _) => Origin::Flag("the command line"),
-        (None, Some(path)) => Origin::File(path.clone()),
-        (None, None) => Origin::Flag("stdin"),
-    };
-    let token = connection::parse_token(&text, &origin)?;
+    let token = read_token(console, &args)?;
     let client = connection::connect(args.endpoints.clone(), &token, &console.settings);
     // Store the token only after a node has accepted it.
     let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
@@ -80,15 +74,16 @@ pub(in crate::commands) fn save(
     user_file.store(&paths.config)
 }
 
-fn read_token(console: &mut Console, args: &LoginArgs) -> Result<String, Failure> {
+fn read_token(console: &mut Console, args: &LoginArgs) -> Result<ApiToken, Failure> {
     if let Some(token) = &args.token {
-        return Ok(token.0.clone());
+        return connection::parse_token(&token.0, &Origin::Flag("the command line"));
     }
-    let bytes = match &args.token_file {
-        Some(path) => read_file(&console.cwd.join(path))?,
-        None => console.screen.read_input()?,
+    let (bytes, origin) = match &args.token_file {
+        Some(path) => (read_file(&console.cwd.join(path))?, Origin::File(path.clone())),
+        None => (console.screen.read_input()?, Origin::Flag("stdin")),
     };
-    text_file::decode(bytes).map_err(|_| Failure::usage("the token is not valid text"))
+    let text = text_file::decode(bytes).map_err(|_| Failure::usage("the token is not valid text"))?;
+    connection::parse_token(&text, &origin)
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
