@@ -29,7 +29,7 @@ const ANNOUNCE_BURST_DURATION: Duration = Duration::from_secs(6);
 /// How long a configuration counts as confirmed after a quorum has confirmed it.
 const CONFIRMATION_TTL: Duration = Duration::from_millis(1_500);
 /// How long an address stays configured on this machine after it is reassigned. This gives the new owner time
-/// to announce the address, and lets in-flight responses finish.
+/// to announce the address, so that no new connection is refused.
 const HANDOVER_GRACE: Duration = Duration::from_secs(5);
 /// How long a machine whose link has returned listens for the announcements of a new owner.
 const LISTEN_TIME: Duration = RENEW_INTERVAL.saturating_mul(2);
