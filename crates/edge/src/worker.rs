@@ -361,8 +361,13 @@ impl Worker {
             .set(u16::try_from((self.shared.uptime.now() / 60_000) & 0xffff).unwrap_or_default());
         let head_timeout = TickClock::from_duration(self.limits.head_timeout);
         let idle_timeout = TickClock::from_duration(self.limits.idle_timeout);
+        // Public addresses leave such a node, but a client follows them only when it reconnects.
+        let is_leaving = self.with_table(|table| table.out_of_service || table.is_outdated()) == Some(true);
         for connection in self.connections.borrow().values() {
             connection.close_if_timed_out(now, head_timeout, idle_timeout, self.stopped_accepting_at.get());
+            if is_leaving {
+                connection.retire(now);
+            }
         }
         for pool in self.pools.borrow().values() {
             pool.prune();

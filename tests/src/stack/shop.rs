@@ -158,7 +158,14 @@ impl Shop {
             node.netns().and_then(|net| net.shell(&script)).is_ok_and(|text| !text.trim().is_empty())
         };
         wait::find("a node to hold the virtual IP", TIMEOUT, || {
-            self.cluster.nodes.iter().position(has_address)
+            let mut holders = (0..3).filter(|index| has_address(&self.cluster.nodes[*index]));
+            let (first, second) = (holders.next()?, holders.next());
+            if second.is_none() {
+                return Some(first);
+            }
+            // The previous holder keeps the address during a handover.
+            let list = self.cluster.cli().json(&["cluster", "address", "list"]).ok()?;
+            self.cluster.node_index(list["addresses"][0]["nodes"][0].as_str()?).ok()
         })
     }
 

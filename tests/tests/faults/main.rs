@@ -14,5 +14,6 @@ mod recover_command;
 mod recovery;
 mod upgrade;
 mod versions;
+mod virtual_ip;
 mod writes;
 mod years;

@@ -6,6 +6,8 @@
 //! JSON and receives a [`VirtualIpStatus`] in response.
 
 mod announce;
+mod forwarding;
+mod held;
 mod helper;
 mod interface;
 mod server;
@@ -13,11 +15,15 @@ mod server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 pub use helper::run_helper;
 pub use server::serve;
+
+/// Interval at which addresses and forwarding rules are renewed, and addresses are announced.
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Desired address configuration, sent from the server to the helper.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

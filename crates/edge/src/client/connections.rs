@@ -5,6 +5,7 @@
 //! their own.
 
 pub(crate) mod certificates;
+mod clock;
 pub(crate) mod connection_limit;
 pub(crate) mod half_close;
 pub(crate) mod listeners;
@@ -20,7 +21,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -32,6 +32,7 @@ use tokio::net::TcpStream;
 use tracing::debug;
 
 use self::certificates::ServerCert;
+pub(crate) use self::clock::{TICK, TickClock};
 use self::connection_limit::ConnectionPermit;
 use self::half_close::HiddenEnd;
 use self::proxy_protocol::read_client_address;
@@ -41,28 +42,6 @@ use super::service;
 use crate::http1::buffered::BufferedConn;
 use crate::http1::server::{Handoff, Http1Session};
 use crate::worker::{Registration, Worker};
-
-/// Resolution of a worker's coarse clock.
-pub(crate) const TICK: Duration = Duration::from_millis(250);
-
-/// A coarse clock that is cheap to read.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TickClock(Arc<AtomicU32>);
-
-impl TickClock {
-    pub(crate) fn now(&self) -> u32 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn advance(&self) -> u32 {
-        self.0.fetch_add(1, Ordering::Relaxed).wrapping_add(1)
-    }
-
-    /// Converts a duration to ticks, at least one.
-    pub(crate) fn from_duration(duration: Duration) -> u32 {
-        u32::try_from(duration.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX).max(1)
-    }
-}
 
 const PHASE_IDLE: u8 = 0;
 const PHASE_READING_HEAD: u8 = 1;
@@ -85,6 +64,9 @@ pub(crate) enum Origin {
 pub(crate) struct Connection {
     phase: AtomicU8,
     phase_since: AtomicU32,
+    opened_at: u32,
+    /// Whether the next HTTP/1 response asks the client to reconnect.
+    is_retiring: AtomicBool,
     active_requests: AtomicU32,
     completed_requests: AtomicU32,
     cancelled_requests: AtomicU32,
@@ -105,6 +87,8 @@ impl Connection {
             origin,
             phase: AtomicU8::new(PHASE_IDLE),
             phase_since: AtomicU32::new(ticks.now()),
+            opened_at: ticks.now(),
+            is_retiring: AtomicBool::new(false),
             active_requests: AtomicU32::new(0),
             completed_requests: AtomicU32::new(0),
             cancelled_requests: AtomicU32::new(0),
@@ -167,6 +151,17 @@ impl Connection {
     /// Closes the connection to free capacity, unless a request has started to arrive.
     pub(crate) fn evict(&self) {
         self.request_close(CLOSE_GRACEFULLY);
+    }
+
+    /// Asks a client to reconnect if its connection is no longer young. No request is interrupted, and an idle HTTP/1
+    /// connection stays open, because a request may be on its way.
+    pub(crate) fn retire(&self, now: u32) {
+        if self.origin == Origin::Client && now.wrapping_sub(self.opened_at) >= RETIREMENT_TICKS {
+            self.is_retiring.store(true, Ordering::Relaxed);
+            if self.is_http2.load(Ordering::Relaxed) && self.close_signal.load(Ordering::Relaxed) == 0 {
+                self.request_close(CLOSE_GRACEFULLY);
+            }
+        }
     }
 
     /// Counts a cancelled request. Closes an HTTP/2 connection that keeps cancelling requests, because that
@@ -238,6 +233,9 @@ const MAX_CANCELLED_REQUESTS: u32 = 1_000;
 /// How long an idle connection stays open during shutdown: 5 s.
 const SHUTDOWN_IDLE_TICKS: u32 = 20;
 
+/// The age from which a connection can be retired: 5 s. It limits the handshakes of clients that come back.
+const RETIREMENT_TICKS: u32 = 20;
+
 /// Marks a request as in progress on its connection until dropped.
 #[derive(Debug)]
 pub(crate) struct ActiveRequest {
@@ -259,6 +257,10 @@ impl ActiveRequest {
 
     pub(crate) fn is_http2(&self) -> bool {
         self.connection.is_http2.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_connection_retiring(&self) -> bool {
+        self.connection.is_retiring.load(Ordering::Relaxed)
     }
 
     /// Waits until all written data has been flushed.

@@ -51,7 +51,7 @@ pub(crate) async fn serve(
 ) -> Result<Response<OutgoingBody>, Infallible> {
     let mut request = request.map(|body| WatchedBody::wrap(body, &active_request));
     add_root_path(request.uri_mut());
-    let version = request.version();
+    let (version, is_retiring) = (request.version(), active_request.is_connection_retiring());
     let context = RequestContext::new(&worker, &client, &request);
     let host = RequestedHost::from_request(&request)
         .map(|host| host.with_internal_host(client.internal_host.as_ref()));
@@ -83,7 +83,7 @@ pub(crate) async fn serve(
             discard_request(request, context.reply(&LocalReply::Refused(*refusal), "", active_request))
         }
     };
-    if worker.stopped_accepting_at.get().is_some()
+    if (is_retiring || worker.stopped_accepting_at.get().is_some())
         && version < Version::HTTP_2
         && response.status().as_u16() != 101
     {

@@ -133,10 +133,7 @@ impl Outcome {
             .collect();
         if !may_lose_posts {
             unexpected_failures.extend(failed_requests(&records.single_instance_requests));
-            unexpected_failures.extend(
-                failed_requests(&records.virtual_ip_requests)
-                    .filter(|record| record.failure().is_some_and(|failure| failure.cause != Cause::Reset)),
-            );
+            unexpected_failures.extend(failed_requests(&records.virtual_ip_requests));
         }
         self.failures.extend(unexpected_failures.iter().take(10).map(ToString::to_string));
         let mut received_numbers = BTreeSet::new();

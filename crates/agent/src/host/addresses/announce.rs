@@ -1,21 +1,36 @@
-//! Announces address ownership on the Ethernet segment and detects conflicting claims. Uses gratuitous ARP
-//! for IPv4 (RFC 5227, section 3) and unsolicited neighbor advertisements for IPv6 (RFC 4861, section 7.2.6).
+//! Announces an address on the Ethernet segment, and finds other machines that have it. Uses ARP announcements and
+//! probes for IPv4 (RFC 5227), and neighbor advertisements and solicitations for IPv6 (RFC 4861, section 7.2).
 
 use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};
 use std::os::fd::AsRawFd;
+use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::interface::Interface;
 
-type MacAddress = [u8; 6];
+pub(super) type MacAddress = [u8; 6];
 
 const ETHERTYPE_ARP: u16 = 0x0806;
+const NEIGHBOR_SOLICITATION: u8 = 135;
 const NEIGHBOR_ADVERTISEMENT: u8 = 136;
+const SOLICITED_FLAG: u8 = 0x40;
 const ALL_NODES_MULTICAST: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-/// Maximum number of packets read per conflict check, so that a packet flood cannot stall the helper.
+/// Maximum number of packets read at a time, so that a packet flood cannot stall the helper.
 const MAX_PACKETS_PER_CHECK: usize = 1_000;
+/// How many probes look for the previous holder, and how long each waits. The replies come from its kernel, so they
+/// are fast even on a busy machine. If it is dead, the wait delays the failover.
+const PROBE_ATTEMPTS: usize = 2;
+const PROBE_WAIT: Duration = Duration::from_millis(20);
+
+/// A packet that shows that another machine has the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) mac: MacAddress,
+    /// Only the assigned holder announces the address. The previous one still replies to questions about it.
+    pub(super) is_announcement: bool,
+}
 
 /// Announces one address on one interface.
 #[derive(Debug)]
@@ -48,30 +63,69 @@ impl Announcer {
         Ok(Self { socket, ip, mac, ifindex })
     }
 
-    pub(super) fn announce(&self) -> io::Result<()> {
-        match self.ip {
-            IpAddr::V4(ip) => self.socket.send(&gratuitous_arp(ip, self.mac)),
-            IpAddr::V6(ip) => {
-                let multicast_address = SocketAddrV6::new(ALL_NODES_MULTICAST, 0, 0, self.ifindex);
-                self.socket.send_to(&neighbor_advertisement(ip, self.mac), &multicast_address.into())
-            }
-        }
-        .map(drop)
+    pub(super) fn announce(&self) {
+        self.broadcast(&announcement(self.ip, self.mac));
     }
 
-    /// Whether another machine has claimed the address since the last call.
-    pub(super) fn has_conflict(&self) -> bool {
+    /// Asks which other machines have the address. Their replies appear in [`Self::claims`].
+    pub(super) fn probe(&self) {
+        self.broadcast(&probe(self.ip, self.mac));
+    }
+
+    /// Sending fails while the link is down. Callers repeat their packets, which can also be lost.
+    fn broadcast(&self, packet: &[u8]) {
+        let _ = match self.ip {
+            IpAddr::V4(_) => self.socket.send(packet),
+            IpAddr::V6(_) => {
+                let multicast_address = SocketAddrV6::new(ALL_NODES_MULTICAST, 0, 0, self.ifindex);
+                self.socket.send_to(packet, &multicast_address.into())
+            }
+        };
+    }
+
+    /// Returns the claims that other machines have made since the last call.
+    pub(super) fn claims(&self) -> Vec<Claim> {
         let mut packet = [0; 128];
         let packets = std::iter::from_fn(|| {
             let length = (&self.socket).read(&mut packet).ok()?;
-            Some(parse_claimant_mac(self.ip, &packet[..length]))
+            Some(parse_claim(self.ip, &packet[..length]))
         });
-        packets.take(MAX_PACKETS_PER_CHECK).flatten().filter(|mac| *mac != self.mac).count() > 0
+        packets.take(MAX_PACKETS_PER_CHECK).flatten().filter(|claim| claim.mac != self.mac).collect()
+    }
+
+    /// Returns another machine that has the address, if one replies at once.
+    pub(super) fn find_other_holder(&self) -> Option<MacAddress> {
+        (0..PROBE_ATTEMPTS).find_map(|_| {
+            self.probe();
+            std::thread::sleep(PROBE_WAIT);
+            self.claims().first().map(|claim| claim.mac)
+        })
     }
 }
 
-/// Builds an Ethernet frame with a gratuitous ARP request for `ip`.
-fn gratuitous_arp(ip: Ipv4Addr, mac: MacAddress) -> Vec<u8> {
+fn announcement(ip: IpAddr, mac: MacAddress) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => arp_request(ip, ip, mac),
+        IpAddr::V6(ip) => {
+            let (override_flag, target_mac_option) = (0x20, 2);
+            neighbor_message(NEIGHBOR_ADVERTISEMENT, override_flag, ip, target_mac_option, mac)
+        }
+    }
+}
+
+/// Builds a question about `ip` that does not change where the neighbors send its packets.
+fn probe(ip: IpAddr, mac: MacAddress) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => arp_request(Ipv4Addr::UNSPECIFIED, ip, mac),
+        IpAddr::V6(ip) => {
+            let source_mac_option = 1;
+            neighbor_message(NEIGHBOR_SOLICITATION, 0, ip, source_mac_option, mac)
+        }
+    }
+}
+
+/// Builds an Ethernet frame with an ARP request.
+fn arp_request(sender: Ipv4Addr, target: Ipv4Addr, mac: MacAddress) -> Vec<u8> {
     // Hardware type Ethernet, protocol type IPv4, their address lengths, and opcode "request".
     let arp_header = [0, 1, 8, 0, 6, 4, 0, 1];
     [
@@ -80,50 +134,60 @@ fn gratuitous_arp(ip: Ipv4Addr, mac: MacAddress) -> Vec<u8> {
         &ETHERTYPE_ARP.to_be_bytes(),
         &arp_header,
         &mac,
-        &ip.octets(),
+        &sender.octets(),
         &[0; 6],
-        &ip.octets(),
+        &target.octets(),
     ]
     .concat()
 }
 
-/// Builds an ICMPv6 neighbor advertisement with the override flag set. The kernel fills in the checksum.
-fn neighbor_advertisement(ip: Ipv6Addr, mac: MacAddress) -> Vec<u8> {
-    let header = [NEIGHBOR_ADVERTISEMENT, 0, 0, 0, 0x20, 0, 0, 0];
-    let link_layer_option = [2, 1];
-    [&header[..], &ip.octets(), &link_layer_option, &mac].concat()
+/// Builds an ICMPv6 neighbor discovery message with one option, which holds `mac`. The kernel fills in the checksum.
+fn neighbor_message(kind: u8, flags: u8, target: Ipv6Addr, option: u8, mac: MacAddress) -> Vec<u8> {
+    [&[kind, 0, 0, 0, flags, 0, 0, 0][..], &target.octets(), &[option, 1], &mac].concat()
 }
 
-/// Returns the sender's MAC address if `packet` claims `ip`.
-fn parse_claimant_mac(ip: IpAddr, packet: &[u8]) -> Option<MacAddress> {
-    let mac = match ip {
-        IpAddr::V4(ip) => packet.get(22..28).filter(|_| packet.get(28..32) == Some(&ip.octets())),
+fn parse_claim(ip: IpAddr, packet: &[u8]) -> Option<Claim> {
+    let (is_claim, mac, is_announcement) = match ip {
+        IpAddr::V4(ip) => {
+            let (sender, target) = (packet.get(28..32)?, packet.get(38..42)?);
+            (sender == ip.octets(), packet.get(22..28)?, sender == target)
+        }
         IpAddr::V6(ip) => {
-            let claims_ip =
-                packet.first() == Some(&NEIGHBOR_ADVERTISEMENT) && packet.get(8..24) == Some(&ip.octets());
-            packet.get(26..32).filter(|_| claims_ip)
+            let (target, mac) = (packet.get(8..24)?, packet.get(26..32)?);
+            let is_claim = packet[0] == NEIGHBOR_ADVERTISEMENT && target == ip.octets();
+            (is_claim, mac, packet[4] & SOLICITED_FLAG == 0)
         }
     };
-    mac?.try_into().ok()
+    is_claim.then_some(Claim { mac: mac.try_into().ok()?, is_announcement })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{gratuitous_arp, neighbor_advertisement, parse_claimant_mac};
+    use super::*;
+
+    const MAC: MacAddress = [2, 0, 0, 0, 0, 7];
 
     #[test]
     fn announcement_claims_only_its_address() {
-        let mac = [2, 0, 0, 0, 0, 7];
-        let arp_packet = gratuitous_arp("192.0.2.10".parse().unwrap(), mac);
-        let advertisement_packet = neighbor_advertisement("2001:db8::10".parse().unwrap(), mac);
-        for (packet, announced_ip, other_ip) in
-            [(arp_packet, "192.0.2.10", "192.0.2.11"), (advertisement_packet, "2001:db8::10", "2001:db8::11")]
-        {
-            assert_eq!(parse_claimant_mac(announced_ip.parse().unwrap(), &packet), Some(mac));
-            assert_eq!(parse_claimant_mac(other_ip.parse().unwrap(), &packet), None);
-            assert!((0..32).all(|length| {
-                parse_claimant_mac(announced_ip.parse().unwrap(), &packet[..length]).is_none()
-            }));
+        for (ip, other_ip) in [("192.0.2.10", "192.0.2.11"), ("2001:db8::10", "2001:db8::11")] {
+            let ip = ip.parse().unwrap();
+            let packet = announcement(ip, MAC);
+            assert_eq!(parse_claim(ip, &packet), Some(Claim { mac: MAC, is_announcement: true }));
+            assert_eq!(parse_claim(other_ip.parse().unwrap(), &packet), None);
+            assert!((0..packet.len()).all(|length| parse_claim(ip, &packet[..length]).is_none()));
+            assert_eq!(parse_claim(ip, &probe(ip, MAC)), None);
+        }
+    }
+
+    /// Otherwise a new holder that has lost its quorum would give the address up to the previous holder.
+    #[test]
+    fn other_uses_of_the_address_are_not_announcements() {
+        let (v4, v6) = ("192.0.2.10".parse().unwrap(), "2001:db8::10".parse().unwrap());
+        for (ip, packet) in [
+            (IpAddr::V4(v4), arp_request(v4, "192.0.2.1".parse().unwrap(), MAC)),
+            (IpAddr::V6(v6), neighbor_message(NEIGHBOR_ADVERTISEMENT, SOLICITED_FLAG | 0x20, v6, 2, MAC)),
+        ] {
+            assert_eq!(parse_claim(ip, &packet), Some(Claim { mac: MAC, is_announcement: false }));
         }
     }
 }

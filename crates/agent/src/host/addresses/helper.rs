@@ -2,7 +2,7 @@
 //!
 //! If the helper loses contact with its server or the quorum, it keeps its addresses, because a duplicate
 //! address is better than an unreachable one. Until contact is restored, it releases an address only if
-//! another machine claims that address, and suspends it while its link is down.
+//! another machine announces that address, and suspends it while its link is down.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
@@ -13,26 +13,18 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use super::announce::Announcer;
-use super::{DesiredAddress, HelperConfig, VirtualIpStatus, interface, socket_path};
+use super::held::HeldAddress;
+use super::{
+    DesiredAddress, HelperConfig, RENEW_INTERVAL, VirtualIpStatus, forwarding, interface, socket_path,
+};
 use crate::files;
 
 /// Name of the file in the data directory that stores the helper's most recent configuration.
 const CONFIG_FILE: &str = "addresses.json";
 /// Maximum interval between reconciliation passes.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval at which addresses are renewed and announced.
-const RENEW_INTERVAL: Duration = Duration::from_secs(2);
-/// For this long after acquiring an address, the helper announces it on every reconciliation pass.
-/// Announcements can be dropped, and the previous owner still has the address configured.
-const ANNOUNCE_BURST_DURATION: Duration = Duration::from_secs(6);
 /// How long a configuration counts as confirmed after a quorum has confirmed it.
 const CONFIRMATION_TTL: Duration = Duration::from_millis(1_500);
-/// How long an address stays configured on this machine after it is reassigned. This gives the new owner time
-/// to announce the address, so that no new connection is refused.
-const HANDOVER_GRACE: Duration = Duration::from_secs(5);
-/// How long a machine whose link has returned listens for the announcements of a new owner.
-const LISTEN_TIME: Duration = RENEW_INTERVAL.saturating_mul(2);
 /// After this machine fails to configure an address, it reports itself as ineligible for that address for
 /// this long.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
@@ -124,18 +116,6 @@ struct AddressHelper {
     floating_renewed_at: Option<Instant>,
 }
 
-/// A virtual IP on an interface of this machine.
-struct HeldAddress {
-    interface: String,
-    announcer: Announcer,
-    acquired_at: Instant,
-    renewed_at: Option<Instant>,
-    /// When the handover to another machine began.
-    released_at: Option<Instant>,
-    /// Set while the address is off the interface, because the link was down.
-    suspended_until: Option<Instant>,
-}
-
 impl AddressHelper {
     /// Takes over the IP addresses that the previous helper process left on the interfaces. Uses the saved
     /// configuration instead of waiting for the server, which may be restarting too. The saved configuration
@@ -145,6 +125,7 @@ impl AddressHelper {
         let saved = files::read_json(config_file).ok().and_then(|file| file.value());
         let mut helper = Self { desired_addresses: saved.unwrap_or_default(), ..Self::default() };
         helper.desired_addresses.retain(|ip, _| interface::is_local(*ip));
+        helper.desired_addresses.keys().copied().for_each(forwarding::remove_rules);
         for (ip, desired) in &helper.desired_addresses {
             if let DesiredAddress::Virtual { interface, hold: true } = desired
                 && let Ok(address) = HeldAddress::acquire(*ip, interface.as_deref(), now)
@@ -178,13 +159,12 @@ impl AddressHelper {
         self.held_addresses.retain(|ip, held_address| {
             let should_keep = held_address.should_keep(self.desired_addresses.get(ip), is_confirmed, now)
                 && held_address
-                    .renew_and_announce(*ip, is_confirmed, now)
+                    .renew_and_announce(is_confirmed, now)
                     .map_err(|reason| self.failures.insert(*ip, (reason, now)))
                     .is_ok();
             if !should_keep {
                 info!(%ip, error = self.failures.get(ip).map(|(reason, _)| reason), "releasing address");
-                // If removal fails, the kernel drops the address when its lifetime expires.
-                let _ = interface::remove(*ip, &held_address.interface);
+                held_address.remove_from_interface();
             }
             should_keep
         });
@@ -216,78 +196,5 @@ impl AddressHelper {
             eligibility: eligibility_by_ip.collect(),
             assigned_ips: self.held_addresses.keys().copied().collect(),
         }
-    }
-}
-
-impl HeldAddress {
-    fn acquire(ip: IpAddr, interface: Option<&str>, now: Instant) -> Result<Self, String> {
-        let interface = interface::find_interface(ip, interface)?;
-        let announcer = Announcer::open(ip, &interface)
-            .map_err(|reason| format!("cannot announce the address on {}: {reason}", interface.name))?;
-        info!(%ip, interface = interface.name, "acquiring address");
-        Ok(Self {
-            interface: interface.name,
-            announcer,
-            acquired_at: now,
-            renewed_at: None,
-            released_at: None,
-            suspended_until: None,
-        })
-    }
-
-    fn should_keep(&mut self, desired: Option<&DesiredAddress>, is_confirmed: bool, now: Instant) -> bool {
-        let has_conflict = self.announcer.has_conflict();
-        match desired {
-            Some(DesiredAddress::Virtual { interface: Some(name), .. }) if *name != self.interface => false,
-            Some(DesiredAddress::Virtual { hold: true, .. }) => {
-                self.released_at = None;
-                if has_conflict && is_confirmed {
-                    // The previous owner has announced the address again, and neighbors may have accepted
-                    // that announcement. Force a new announcement.
-                    self.renewed_at = None;
-                }
-                is_confirmed || !has_conflict
-            }
-            Some(DesiredAddress::Virtual { hold: false, .. }) => {
-                now < *self.released_at.get_or_insert(now) + HANDOVER_GRACE
-            }
-            Some(DesiredAddress::Floating) | None => false,
-        }
-    }
-
-    /// When its link returns, the kernel retransmits on old connections, and its ARP requests for them would draw the
-    /// neighbors away from a new owner. So the address stays off the interface until it is known to have no other.
-    fn update_suspension(&mut self, ip: IpAddr, is_confirmed: bool, now: Instant) {
-        if !is_confirmed && interface::is_link_down(&self.interface) {
-            if self.suspended_until.replace(now + LISTEN_TIME).is_none() {
-                info!(%ip, interface = self.interface, "suspending address, because the link is down");
-                let _ = interface::remove(ip, &self.interface);
-                self.renewed_at = None;
-            }
-        } else if self.released_at.is_none() {
-            self.suspended_until.take_if(|until| is_confirmed || now >= *until);
-        }
-    }
-
-    fn renew_and_announce(&mut self, ip: IpAddr, is_confirmed: bool, now: Instant) -> Result<(), String> {
-        self.update_suspension(ip, is_confirmed, now);
-        if self.suspended_until.is_some() {
-            return Ok(());
-        }
-        let is_renewal_due = self.renewed_at.is_none_or(|at| now >= at + RENEW_INTERVAL);
-        if is_renewal_due {
-            interface::renew_address(ip, &self.interface)?;
-            self.renewed_at = Some(now);
-        }
-        // Announce only if a quorum has confirmed the configuration. Otherwise, a machine that cannot receive
-        // packets could draw traffic away from the address's new owner.
-        if is_confirmed
-            && self.released_at.is_none()
-            && (is_renewal_due || now < self.acquired_at + ANNOUNCE_BURST_DURATION)
-        {
-            // Announcing fails while the link is down; a later pass retries.
-            let _ = self.announcer.announce();
-        }
-        Ok(())
     }
 }

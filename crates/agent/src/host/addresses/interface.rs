@@ -10,7 +10,7 @@ use nix::sys::socket::{LinkAddr, SockaddrStorage};
 /// Address lifetime in seconds. The kernel removes an address that is not renewed, so addresses do not
 /// outlive the helper.
 const ADDRESS_LIFETIME_SECS: &str = "10";
-/// Search path for `ip`. The caller's `PATH` is ignored because the helper runs with capabilities.
+/// Search path for programs. The caller's `PATH` is ignored because the helper runs with capabilities.
 const SEARCH_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// An Ethernet interface.
@@ -84,7 +84,7 @@ fn to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))
 }
 
-fn to_bits(ip: IpAddr) -> u128 {
+pub(super) fn to_bits(ip: IpAddr) -> u128 {
     match ip {
         IpAddr::V4(ip) => ip.to_bits().into(),
         IpAddr::V6(ip) => ip.to_bits(),
@@ -124,15 +124,21 @@ pub(super) fn check_ip_command() -> Result<(), String> {
     run_ip_command(&["-V"])
 }
 
-fn run_ip_command(arguments: &[&str]) -> Result<(), String> {
+pub(super) fn run_ip_command(arguments: &[&str]) -> Result<(), String> {
+    run_program("ip", "iproute2", arguments)
+}
+
+/// Runs a program from the system's `package`.
+pub(super) fn run_program(program: &str, package: &str, arguments: &[&str]) -> Result<(), String> {
+    let mut command = Command::new(program);
+    command.env_clear().env("PATH", SEARCH_PATH).args(arguments).stdin(Stdio::null());
     let output =
-        Command::new("ip").env_clear().env("PATH", SEARCH_PATH).args(arguments).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| format!("cannot run `ip`: {error}; install iproute2"))?;
+        command.output().map_err(|error| format!("cannot run `{program}`: {error}; install {package}"))?;
     if output.status.success() {
         return Ok(());
     }
     Err(format!(
-        "`ip {}` failed: {}",
+        "`{program} {}` failed: {}",
         arguments.join(" "),
         String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default()
     ))

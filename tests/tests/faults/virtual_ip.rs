@@ -1,0 +1,166 @@
+//! Connections to a virtual IP while it moves from a machine that still runs.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use temps_tests::app::App;
+use temps_tests::clients::http_client::HttpClient;
+use temps_tests::cluster::Cluster;
+use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::node::Node;
+use temps_tests::error::{Result, TestError};
+use temps_tests::load::{Load, RequestMix, Target};
+use temps_tests::{check, check_eq, faults, wait};
+
+const TIMEOUT: Duration = Duration::from_secs(90);
+const HOST: &str = "hello.localhost";
+
+struct Site {
+    cluster: Cluster,
+    address: SocketAddr,
+}
+
+impl Site {
+    fn start(choose_ip: impl FnOnce(&Cluster) -> Result<IpAddr>) -> Result<Self> {
+        let cluster = Cluster::start_with_package_defaults(Backend::Processes)?;
+        let ip = choose_ip(&cluster)?;
+        cluster.deploy_ok(&App::quick("v1")?.set("processes.web.instances", 3)?)?;
+        cluster.cli().text(&["cluster", "address", "add", &ip.to_string(), "--virtual"])?;
+        Ok(Self { address: (ip, cluster.nodes[0].config.edge_addr.port()).into(), cluster })
+    }
+
+    /// Waits until the machines that have the address satisfy `condition`, and returns them.
+    fn await_holders(&self, what: &str, condition: impl Fn(&[usize]) -> bool) -> Result<Vec<usize>> {
+        let script = format!("ip -brief address show to {}", self.address.ip());
+        let has_address = |index: &usize| {
+            let output = self.cluster.nodes[*index].netns().and_then(|netns| netns.shell(&script));
+            output.is_ok_and(|text| !text.trim().is_empty())
+        };
+        wait::find(what, TIMEOUT, || {
+            Some((0..3).filter(has_address).collect::<Vec<_>>()).filter(|holders| condition(holders))
+        })
+    }
+
+    fn holder(&self) -> Result<usize> {
+        Ok(self.await_holders("one machine to have the address", |holders| holders.len() == 1)?[0])
+    }
+
+    fn drain(&self, node: usize) -> Result {
+        self.cluster.cli().text(&["nodes", "drain", &self.cluster.nodes[node].name, "--detach"]).map(drop)
+    }
+
+    /// Sends every kind of request from before `cause` until after the old holder has given up the address. Some take
+    /// seconds, so that they are in progress at any time, and some reuse their connections for as long as they may.
+    fn move_under_load(&self, cause: impl FnOnce(usize) -> Result) -> Result {
+        let old_holder = self.holder()?;
+        let target = Target { name: "the virtual IP".to_owned(), address: self.address, cli: None };
+        let load = Load::start(vec![target], RequestMix::all_kinds(HOST).at_half_rate());
+        let await_more_requests = || {
+            let count = load.completed_count() + 200;
+            wait::until("more requests", TIMEOUT, || load.completed_count() >= count)
+        };
+        await_more_requests()?;
+        cause(old_holder)?;
+        self.await_holders("the address to move", |holders| holders.len() == 1 && holders[0] != old_holder)?;
+        await_more_requests()?;
+        let report = load.stop()?;
+        check!(report.has_no_failures(), "{}", report.table());
+        Ok(())
+    }
+
+    fn check_nothing_is_left(&self) -> Result {
+        let script = "nft list tables; ip -4 route show root 240.0.0.0/8; ip -6 route show root 100::/64";
+        self.cluster.nodes.iter().try_for_each(|node| {
+            wait::until(&format!("{} to remove its forwarding rules", node.name), TIMEOUT, || {
+                node.netns().and_then(|netns| netns.shell(script)).is_ok_and(|text| text.trim().is_empty())
+            })
+        })
+    }
+}
+
+fn ipv4(cluster: &Cluster) -> Result<IpAddr> {
+    Ok(cluster.switch()?.spare_address().into())
+}
+
+fn ipv6(cluster: &Cluster) -> Result<IpAddr> {
+    let namespaces = cluster.nodes.iter().map(Node::netns).collect::<Result<Vec<_>>>()?;
+    Ok(cluster.switch()?.enable_ipv6(namespaces)?.into())
+}
+
+fn drain_holder(site: Site) -> Result {
+    site.move_under_load(|holder| site.drain(holder))?;
+    site.check_nothing_is_left()?;
+    site.cluster.close()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn drain_fails_no_request_over_ipv4() -> Result {
+    drain_holder(Site::start(ipv4)?)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn drain_fails_no_request_over_ipv6() -> Result {
+    drain_holder(Site::start(ipv6)?)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn frozen_server_fails_no_request() -> Result {
+    let site = Site::start(ipv4)?;
+    let server = site.cluster.nodes[site.holder()?].server_pid();
+    let server = server.ok_or_else(|| TestError::new("no server runs"))?;
+    let result = site.move_under_load(|_| faults::freeze(server));
+    faults::thaw(server)?;
+    result?;
+    site.check_nothing_is_left()?;
+    site.cluster.close()
+}
+
+/// Otherwise their clients would wait for a machine that is gone, instead of reconnecting.
+#[test]
+#[ignore = "needs root"]
+fn connections_are_reset_if_the_previous_holder_dies() -> Result {
+    let mut site = Site::start(ipv4)?;
+    let old_holder = site.holder()?;
+    let mut client = HttpClient::connect(site.address, HOST)?;
+    check_eq!(client.get("/")?.status, 200, "before the move");
+    site.drain(old_holder)?;
+    site.await_holders("the handover", |holders| holders.len() == 2)?;
+    site.cluster.nodes[old_holder].power_off()?;
+    // The client gives up after 15 s, which is before the end of a handover.
+    let result = client.get("/");
+    check!(result.is_err(), "a dead machine responded");
+    wait::until("the connection to be reset", Duration::from_secs(1), || client.is_closed())?;
+    check_eq!(HttpClient::connect(site.address, HOST)?.get("/")?.status, 200, "on a new connection");
+    site.cluster.close()
+}
+
+/// Until then, the first machine passes every new connection to the second one.
+#[test]
+#[ignore = "needs root"]
+fn address_returns_if_the_new_holder_dies() -> Result {
+    let mut site = Site::start(ipv4)?;
+    let first = site.holder()?;
+    let name = site.cluster.nodes[first].name.clone();
+    site.drain(first)?;
+    let holders = site.await_holders("the handover", |holders| holders.len() == 2)?;
+    let second = holders.iter().sum::<usize>() - first;
+    let cli = site.cluster.cli();
+    cli.text(&["nodes", "uncordon", &name])?;
+    cli.text(&["nodes", "cordon", &site.cluster.nodes[3 - first - second].name])?;
+    site.cluster.nodes[second].power_off()?;
+    let survivors = site.cluster.cli_at(&[first]);
+    wait::until("the address to return", TIMEOUT, || {
+        survivors
+            .json(&["cluster", "address", "list"])
+            .is_ok_and(|list| list["addresses"][0]["nodes"][0] == *name)
+    })?;
+    // This is shorter than the lifetime of the rules.
+    wait::until("the address to serve again", Duration::from_secs(5), || {
+        let page = HttpClient::connect(site.address, HOST).and_then(|mut client| client.get("/"));
+        page.is_ok_and(|page| page.status == 200)
+    })?;
+    site.cluster.close()
+}
