@@ -1,6 +1,7 @@
 //! Connections to a virtual IP while it moves from a machine that still runs.
 
-use std::net::{IpAddr, SocketAddr};
+use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use temps_tests::app::App;
@@ -124,15 +125,25 @@ fn frozen_server_fails_no_request() -> Result {
 fn connections_are_reset_if_the_previous_holder_dies() -> Result {
     let mut site = Site::start(ipv4)?;
     let old_holder = site.holder()?;
-    let mut client = HttpClient::connect(site.address, HOST)?;
-    check_eq!(client.get("/")?.status, 200, "before the move");
+    let request = format!("HEAD / HTTP/1.1\r\nhost: {HOST}\r\n\r\n");
+    let mut connection = TcpStream::connect(site.address)?;
+    // This is shorter than a handover.
+    connection.set_read_timeout(Some(Duration::from_secs(15)))?;
+    let mut exchange = || {
+        connection.write_all(request.as_bytes())?;
+        let mut lines = BufReader::new(&connection).lines();
+        while !lines.next().ok_or(ErrorKind::UnexpectedEof)??.is_empty() {}
+        std::io::Result::Ok(())
+    };
+    exchange()?;
     site.drain(old_holder)?;
     site.await_holders("the handover", |holders| holders.len() == 2)?;
     site.cluster.nodes[old_holder].power_off()?;
-    // The client gives up after 15 s, which is before the end of a handover.
-    let result = client.get("/");
-    check!(result.is_err(), "a dead machine responded");
-    wait::until("the connection to be reset", Duration::from_secs(1), || client.is_closed())?;
+    check_eq!(
+        exchange().map_err(|error| error.kind()),
+        Err(ErrorKind::ConnectionReset),
+        "on the old connection"
+    );
     check_eq!(HttpClient::connect(site.address, HOST)?.get("/")?.status, 200, "on a new connection");
     site.cluster.close()
 }
