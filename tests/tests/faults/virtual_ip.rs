@@ -70,7 +70,8 @@ impl Site {
     }
 
     fn check_nothing_is_left(&self) -> Result {
-        let script = "nft list tables; ip -4 route show root 240.0.0.0/8; ip -6 route show root 100::/64";
+        let script = "nft list tables; ip -4 route show root 240.0.0.0/8; ip -6 route show root 100::/64; \
+                      ip neighbor show nud permanent";
         self.cluster.nodes.iter().try_for_each(|node| {
             wait::until(&format!("{} to remove its forwarding rules", node.name), TIMEOUT, || {
                 node.netns().and_then(|netns| netns.shell(script)).is_ok_and(|text| text.trim().is_empty())
@@ -119,6 +120,40 @@ fn frozen_server_fails_no_request() -> Result {
     site.cluster.close()
 }
 
+/// Both machines reply to ARP during a handover, so a neighbor can change its mind in the middle of a connection.
+#[test]
+#[ignore = "needs root"]
+fn connections_survive_whichever_machine_gets_their_packets() -> Result {
+    let site = Site::start(ipv4)?;
+    let old_holder = site.holder()?;
+    site.drain(old_holder)?;
+    let holders = site.await_holders("the handover", |holders| holders.len() == 2)?;
+    let neighbor = site.cluster.nodes[3 - holders.iter().sum::<usize>()].netns()?;
+    let new_holder = holders.iter().sum::<usize>() - old_holder;
+    let send_to = |node: usize| -> Result<String> {
+        let link = site.cluster.nodes[node].netns()?.shell("ip -brief link show eth0")?;
+        let mac = link.split_whitespace().nth(2).unwrap_or_default();
+        Ok(format!("ip neighbor replace {} dev eth0 lladdr {mac}", site.address.ip()))
+    };
+    wait::until("the previous holder to forward", TIMEOUT, || {
+        let tables = site.cluster.nodes[old_holder].netns().and_then(|netns| netns.shell("nft list tables"));
+        tables.is_ok_and(|tables| !tables.trim().is_empty())
+    })?;
+    for (opened_at, continued_at) in [(new_holder, old_holder), (old_holder, new_holder)] {
+        let script = format!(
+            "{} && exec 3<>/dev/tcp/{}/{} && {} && printf \"GET / HTTP/1.0\\r\\nhost: {HOST}\\r\\n\\r\\n\" >&3 && \
+             head -1 <&3",
+            send_to(opened_at)?,
+            site.address.ip(),
+            site.address.port(),
+            send_to(continued_at)?
+        );
+        let status_line = neighbor.shell(&format!("timeout 10 bash -c '{script}'"))?;
+        check!(status_line.contains(" 200 "), "opened at machine {opened_at}: {status_line:?}");
+    }
+    site.cluster.close()
+}
+
 /// Otherwise their clients would wait for a machine that is gone, instead of reconnecting.
 #[test]
 #[ignore = "needs root"]
@@ -148,7 +183,7 @@ fn connections_are_reset_if_the_previous_holder_dies() -> Result {
     site.cluster.close()
 }
 
-/// Until then, the first machine passes every new connection to the second one.
+/// The first machine is still handing the address over when it gets it back.
 #[test]
 #[ignore = "needs root"]
 fn address_returns_if_the_new_holder_dies() -> Result {
@@ -168,7 +203,6 @@ fn address_returns_if_the_new_holder_dies() -> Result {
             .json(&["cluster", "address", "list"])
             .is_ok_and(|list| list["addresses"][0]["nodes"][0] == *name)
     })?;
-    // This is shorter than the lifetime of the rules.
     wait::until("the address to serve again", Duration::from_secs(5), || {
         let page = HttpClient::connect(site.address, HOST).and_then(|mut client| client.get("/"));
         page.is_ok_and(|page| page.status == 200)

@@ -1,7 +1,11 @@
 //! Tests of the edge's health endpoint for external load balancers.
 
+use temps_core::routing::table::Table;
+
+use crate::support::frames::{FrameClient, GO_AWAY};
 use crate::support::{
     App, Authority, Client, Edge, EdgeBuilder, HOST, TIMEOUT, choice, get, table, target, wait_until,
+    with_timeout,
 };
 
 const HEALTH_PATH: &str = "/.well-known/temps/health";
@@ -56,4 +60,25 @@ async fn health_check_fails_while_edge_is_stopping() {
     assert_eq!(busy_client.read_response().await.text(), "app", "the in-flight request should finish");
     stop_task.await.unwrap();
     edge.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drained_node_asks_clients_to_reconnect_but_keeps_idle_connections() {
+    let (edge, app) = (Edge::start_single().await, App::start("app").await);
+    let serving_table = table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[]);
+    edge.apply_table(1, Table { out_of_service: true, ..serving_table }).await;
+    let mut client = Client::connect(edge.http).await;
+    assert_eq!(client.get(HOST, "/").await.header("connection"), None, "a young connection can be reused");
+    let mut http2_client = FrameClient::connect(edge.http).await;
+    assert!(http2_client.next_of_kind(GO_AWAY).await.is_some());
+    // The workers sweep their connections independently.
+    let last_response = with_timeout("waiting for the last response", async {
+        loop {
+            let response = client.get(HOST, "/").await;
+            if response.header("connection") == Some("close") {
+                break response;
+            }
+        }
+    });
+    assert_eq!(last_response.await.text(), "app");
 }

@@ -2,10 +2,11 @@
 //!
 //! Neighbors send all packets for the address to one machine, which would reset the connections that the other one
 //! has. So while both have the address, each passes on the packets of connections that it does not know. Replies go
-//! directly to the client.
+//! directly to the client. A packet that opens a connection is never passed on, so new connections do not depend on
+//! the other machine.
 //!
-//! The new holder keeps the packets that open a connection. It passes on the others with a TTL of 1, and no rule
-//! touches such a packet. So nothing circles, and the previous holder resets a connection that neither machine has.
+//! The new holder sends its packets with a TTL of 2, which is enough to reach a container, and no rule touches such a
+//! packet. So nothing circles, and the previous holder resets a connection that neither machine has.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Instant;
@@ -16,7 +17,7 @@ use super::RENEW_INTERVAL;
 use super::announce::MacAddress;
 use super::interface::{run_ip_command, run_program, to_bits};
 
-/// The rules stop matching if they are not renewed, so they have no effect once the helper is gone.
+/// The rules stop matching if they are not renewed, so nothing is forwarded once the helper is gone.
 const RULE_LIFETIME: &str = "10s";
 
 /// The other machine in a handover.
@@ -53,7 +54,7 @@ impl Forwarding {
         let result = self.install(partner);
         if let Err(reason) = &result {
             warn!(ip = %self.ip, reason, "cannot forward packets, so the move of the address resets open connections");
-            // The rules of an earlier phase may pass on new connections.
+            // The rules of an earlier phase may point to another machine.
             self.remove();
         }
         (self.attempt, self.is_active) = (Some((partner, now)), result.is_ok());
@@ -70,10 +71,6 @@ impl Forwarding {
     fn remove(&mut self) {
         if self.attempt.take().is_some() {
             remove_rules(self.ip);
-            let hop = next_hop(self.ip).to_string();
-            for object in ["neighbor", "route"] {
-                let _ = run_ip_command(&[object, "del", &hop, "dev", &self.interface]);
-            }
         }
         self.is_active = false;
     }
@@ -85,9 +82,12 @@ impl Drop for Forwarding {
     }
 }
 
-/// Removes the rules of an address, if it has any.
+/// Removes the table, neighbor entry and route of an address, if it has them.
 pub(super) fn remove_rules(ip: IpAddr) {
     let _ = run_program("nft", "nftables", &[&format!("delete table {}", table(ip))]);
+    let hop = next_hop(ip).to_string();
+    let _ = run_ip_command(&["neighbor", "flush", "to", &hop, "nud", "all"]);
+    let _ = run_ip_command(&["route", "del", &hop]);
 }
 
 fn table(ip: IpAddr) -> String {
@@ -95,7 +95,7 @@ fn table(ip: IpAddr) -> String {
 }
 
 /// nftables sends a packet to an IP address, but the partner may have no other on this segment than the one that is
-/// moving. So an address that no network uses stands for its MAC address. It is in 240.0.0.0/8, which is reserved, or
+/// moving. So a made-up address stands for its MAC address. It is in 240.0.0.0/8, which is reserved, or
 /// in 100::/64, which is for discarding packets, and never appears in a packet.
 fn next_hop(ip: IpAddr) -> IpAddr {
     match ip {
@@ -119,17 +119,17 @@ fn ruleset(ip: IpAddr, interface: &str, partner: Partner) -> Result<String, Stri
     let (table, hop) = (table(ip), next_hop(ip));
     let (family, ttl, address_type) =
         if ip.is_ipv4() { ("ip", "ip ttl", "ipv4_addr") } else { ("ip6", "ip6 hoplimit", "ipv6_addr") };
-    let selection = match partner {
+    let set_ttl = match partner {
         // `dup` decrements the TTL.
-        Partner::Previous(_) => format!("tcp flags & syn == 0 {ttl} set 2"),
-        Partner::Next(_) => "meta l4proto tcp".to_owned(),
+        Partner::Previous(_) => format!("{ttl} set 3"),
+        Partner::Next(_) => String::new(),
     };
     Ok(format!(
         "add table {table}; delete table {table}; add table {table}; \
          add set {table} address {{ type {address_type}; flags timeout; }}; \
          add element {table} address {{ {ip} timeout {RULE_LIFETIME} }}; \
          add chain {table} handover {{ type filter hook prerouting priority -160; }}; \
-         add rule {table} handover iifname \"{interface}\" {family} daddr @address {ttl} > 1 ct state new,invalid \
-         {selection} dup to {hop} device \"{interface}\" drop"
+         add rule {table} handover iifname \"{interface}\" {family} daddr @address {ttl} > 2 ct state new,invalid \
+         tcp flags & syn == 0 {set_ttl} dup to {hop} device \"{interface}\" drop"
     ))
 }

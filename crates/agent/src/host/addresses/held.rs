@@ -9,14 +9,16 @@ use super::announce::{Announcer, Claim, MacAddress};
 use super::forwarding::{Forwarding, Partner};
 use super::{DesiredAddress, RENEW_INTERVAL, interface};
 
-/// For this long after acquiring an address, the helper announces it on every reconciliation pass.
-/// Announcements can be dropped, and the previous holder still has the address configured.
+/// For this long after acquiring an address, the helper announces it on every reconciliation pass, because
+/// announcements can be dropped.
 const ANNOUNCE_BURST_DURATION: Duration = Duration::from_secs(6);
 /// How long the previous holder keeps the address, so that its open connections can finish.
 const HANDOVER_TIME: Duration = Duration::from_secs(30);
-/// How long it keeps the address if it cannot forward packets. This gives the new holder time to announce the
-/// address, so that no new connection is refused.
-const MIN_HANDOVER_TIME: Duration = Duration::from_secs(5);
+/// How long it keeps a reassigned address if it is not forwarding packets. This gives the new holder time to
+/// announce the address, so that no new connection is refused.
+const ANNOUNCEMENT_WAIT: Duration = Duration::from_secs(5);
+/// Ends a takeover in which something other than the previous holder replies, such as a switch with an ARP cache.
+const MAX_TAKEOVER_TIME: Duration = Duration::from_secs(35);
 /// The new holder asks this often whether the previous one still has the address. It stops forwarding after
 /// [`MAX_UNANSWERED_PROBES`] in a row, so that clients learn that their connections are gone.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,6 +38,8 @@ enum Phase {
     HandingOver {
         since: Instant,
         next: Option<MacAddress>,
+        /// Whether the server has said so. Otherwise, only that announcement has.
+        is_reassigned: bool,
     },
 }
 
@@ -84,7 +88,7 @@ impl HeldAddress {
 
     /// Updates the phase from the configuration and the packets of other machines, and returns whether the address
     /// stays on this machine.
-    pub(super) fn should_keep(
+    pub(super) fn update_phase(
         &mut self,
         desired: Option<&DesiredAddress>,
         is_confirmed: bool,
@@ -98,15 +102,17 @@ impl HeldAddress {
         self.is_contested = !claims.is_empty();
         let announced_by = claims.iter().rfind(|claim| claim.is_announcement).map(|claim| claim.mac);
         match &mut self.phase {
-            Phase::HandingOver { .. } if *hold && is_confirmed => self.take_over(now),
-            Phase::HandingOver { since, next } => {
-                *next = announced_by.or(*next);
-                let time = if self.forwarding.is_active() { HANDOVER_TIME } else { MIN_HANDOVER_TIME };
-                return now < *since + time;
+            Phase::HandingOver { is_reassigned, .. } if *hold && (is_confirmed || *is_reassigned) => {
+                self.take_over(now);
+            }
+            Phase::HandingOver { since, next, is_reassigned } => {
+                (*next, *is_reassigned) = (announced_by.or(*next), !hold);
+                return self.forwarding.is_active() && now < *since + HANDOVER_TIME
+                    || *is_reassigned && now < *since + ANNOUNCEMENT_WAIT;
             }
             _ if !hold || !is_confirmed && announced_by.is_some() => {
                 info!(ip = %self.ip, "handing the address over");
-                self.phase = Phase::HandingOver { since: now, next: announced_by };
+                self.phase = Phase::HandingOver { since: now, next: announced_by, is_reassigned: !hold };
             }
             _ => self.watch_previous_holder(&claims, now),
         }
@@ -121,9 +127,7 @@ impl HeldAddress {
         if now < *probed_at + PROBE_INTERVAL {
             return;
         }
-        // The time limit ends a handover in which something else replies, such as a switch with an ARP cache.
-        let is_overdue = now >= self.acquired_at + HANDOVER_TIME + MIN_HANDOVER_TIME;
-        if is_overdue || *unanswered_probes == MAX_UNANSWERED_PROBES {
+        if now >= self.acquired_at + MAX_TAKEOVER_TIME || *unanswered_probes == MAX_UNANSWERED_PROBES {
             self.phase = Phase::Holding;
         } else {
             (*probed_at, *unanswered_probes) = (now, *unanswered_probes + 1);
@@ -167,12 +171,13 @@ impl HeldAddress {
             interface::renew_address(self.ip, &self.interface)?;
             self.renewed_at = Some(now);
         }
+        // The previous holder also replies to neighbors, unseen by this machine.
+        let is_urgent = self.is_contested
+            || matches!(self.phase, Phase::TakingOver { .. })
+            || now < self.acquired_at + ANNOUNCE_BURST_DURATION;
         // Announce only if a quorum has confirmed the configuration. Otherwise, a machine that cannot receive
         // packets could draw traffic away from the address's new holder.
-        if is_confirmed
-            && !self.is_handing_over()
-            && (is_renewal_due || self.is_contested || now < self.acquired_at + ANNOUNCE_BURST_DURATION)
-        {
+        if is_confirmed && !self.is_handing_over() && (is_renewal_due || is_urgent) {
             self.announcer.announce();
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The privileged helper process, which configures a node's public addresses.
 //!
 //! If the helper loses contact with its server or the quorum, it keeps its addresses, because a duplicate
-//! address is better than an unreachable one. Until contact is restored, it releases an address only if
+//! address is better than an unreachable one. Until contact is restored, it hands an address over only if
 //! another machine announces that address, and suspends it while its link is down.
 
 use std::collections::BTreeMap;
@@ -124,8 +124,8 @@ impl AddressHelper {
     fn adopt(config_file: &Path, now: Instant) -> Self {
         let saved = files::read_json(config_file).ok().and_then(|file| file.value());
         let mut helper = Self { desired_addresses: saved.unwrap_or_default(), ..Self::default() };
-        helper.desired_addresses.retain(|ip, _| interface::is_local(*ip));
         helper.desired_addresses.keys().copied().for_each(forwarding::remove_rules);
+        helper.desired_addresses.retain(|ip, _| interface::is_local(*ip));
         for (ip, desired) in &helper.desired_addresses {
             if let DesiredAddress::Virtual { interface, hold: true } = desired
                 && let Ok(address) = HeldAddress::acquire(*ip, interface.as_deref(), now)
@@ -157,7 +157,7 @@ impl AddressHelper {
             }
         }
         self.held_addresses.retain(|ip, held_address| {
-            let should_keep = held_address.should_keep(self.desired_addresses.get(ip), is_confirmed, now)
+            let should_keep = held_address.update_phase(self.desired_addresses.get(ip), is_confirmed, now)
                 && held_address
                     .renew_and_announce(is_confirmed, now)
                     .map_err(|reason| self.failures.insert(*ip, (reason, now)))
