@@ -1,6 +1,6 @@
 //! Connections to a virtual IP while it moves from a machine that still runs.
 
-use std::io::{BufRead, BufReader, ErrorKind, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -30,23 +30,25 @@ impl Site {
         Ok(Self { address: (ip, cluster.nodes[0].config.edge_addr.port()).into(), cluster })
     }
 
-    /// Waits until the machines that have the address satisfy `condition`, and returns them.
-    fn await_holders(&self, what: &str, condition: impl Fn(&[usize]) -> bool) -> Result<Vec<usize>> {
+    /// Returns the machines that have the address.
+    fn holders(&self) -> Vec<usize> {
         let script = format!("ip -brief address show to {}", self.address.ip());
         let has_address = |index: &usize| {
             let output = self.cluster.nodes[*index].netns().and_then(|netns| netns.shell(&script));
             output.is_ok_and(|text| !text.trim().is_empty())
         };
-        wait::find(what, TIMEOUT, || {
-            Some((0..3).filter(has_address).collect::<Vec<_>>()).filter(|holders| condition(holders))
-        })
+        (0..3).filter(has_address).collect()
+    }
+
+    fn await_holders(&self, what: &str, condition: impl Fn(&[usize]) -> bool) -> Result<Vec<usize>> {
+        wait::find(what, TIMEOUT, || Some(self.holders()).filter(|holders| condition(holders)))
     }
 
     fn holder(&self) -> Result<usize> {
         Ok(self.await_holders("one machine to have the address", |holders| holders.len() == 1)?[0])
     }
 
-    fn drain(&self, node: usize) -> Result {
+    fn start_drain(&self, node: usize) -> Result {
         self.cluster.cli().text(&["nodes", "drain", &self.cluster.nodes[node].name, "--detach"]).map(drop)
     }
 
@@ -80,6 +82,21 @@ impl Site {
     }
 }
 
+/// Opens a connection and uses it once. Reads time out long before a handover ends.
+fn open_connection(address: SocketAddr) -> Result<TcpStream> {
+    let connection = TcpStream::connect(address)?;
+    connection.set_read_timeout(Some(Duration::from_secs(15)))?;
+    send_request(&connection)?;
+    Ok(connection)
+}
+
+fn send_request(mut connection: &TcpStream) -> std::io::Result<()> {
+    connection.write_all(format!("HEAD / HTTP/1.1\r\nhost: {HOST}\r\n\r\n").as_bytes())?;
+    let mut lines = BufReader::new(connection).lines();
+    while !lines.next().ok_or(ErrorKind::UnexpectedEof)??.is_empty() {}
+    Ok(())
+}
+
 fn ipv4(cluster: &Cluster) -> Result<IpAddr> {
     Ok(cluster.switch()?.spare_address().into())
 }
@@ -89,8 +106,16 @@ fn ipv6(cluster: &Cluster) -> Result<IpAddr> {
     Ok(cluster.switch()?.enable_ipv6(namespaces)?.into())
 }
 
+/// When the drain ends, the machine can be switched off: it has no connection left, and no client waits for it.
 fn drain_holder(site: Site) -> Result {
-    site.move_under_load(|holder| site.drain(holder))?;
+    let mut idle_connection = open_connection(site.address)?;
+    site.move_under_load(|holder| {
+        site.cluster.cli().text(&["nodes", "drain", &site.cluster.nodes[holder].name])?;
+        check!(!site.holders().contains(&holder), "the drain ended during the handover");
+        Ok(())
+    })?;
+    let read_result = idle_connection.read(&mut [0]).map_err(|error| error.kind());
+    check_eq!(read_result, Err(ErrorKind::ConnectionReset), "a client that only receives");
     site.check_nothing_is_left()?;
     site.cluster.close()
 }
@@ -126,7 +151,7 @@ fn frozen_server_fails_no_request() -> Result {
 fn connections_survive_whichever_machine_gets_their_packets() -> Result {
     let site = Site::start(ipv4)?;
     let old_holder = site.holder()?;
-    site.drain(old_holder)?;
+    site.start_drain(old_holder)?;
     let holders = site.await_holders("the handover", |holders| holders.len() == 2)?;
     let neighbor = site.cluster.nodes[3 - holders.iter().sum::<usize>()].netns()?;
     let new_holder = holders.iter().sum::<usize>() - old_holder;
@@ -160,22 +185,12 @@ fn connections_survive_whichever_machine_gets_their_packets() -> Result {
 fn connections_are_reset_if_the_previous_holder_dies() -> Result {
     let mut site = Site::start(ipv4)?;
     let old_holder = site.holder()?;
-    let request = format!("HEAD / HTTP/1.1\r\nhost: {HOST}\r\n\r\n");
-    let mut connection = TcpStream::connect(site.address)?;
-    // This is shorter than a handover.
-    connection.set_read_timeout(Some(Duration::from_secs(15)))?;
-    let mut exchange = || {
-        connection.write_all(request.as_bytes())?;
-        let mut lines = BufReader::new(&connection).lines();
-        while !lines.next().ok_or(ErrorKind::UnexpectedEof)??.is_empty() {}
-        std::io::Result::Ok(())
-    };
-    exchange()?;
-    site.drain(old_holder)?;
+    let connection = open_connection(site.address)?;
+    site.start_drain(old_holder)?;
     site.await_holders("the handover", |holders| holders.len() == 2)?;
     site.cluster.nodes[old_holder].power_off()?;
     check_eq!(
-        exchange().map_err(|error| error.kind()),
+        send_request(&connection).map_err(|error| error.kind()),
         Err(ErrorKind::ConnectionReset),
         "on the old connection"
     );
@@ -190,7 +205,7 @@ fn address_returns_if_the_new_holder_dies() -> Result {
     let mut site = Site::start(ipv4)?;
     let first = site.holder()?;
     let name = site.cluster.nodes[first].name.clone();
-    site.drain(first)?;
+    site.start_drain(first)?;
     let holders = site.await_holders("the handover", |holders| holders.len() == 2)?;
     let second = holders.iter().sum::<usize>() - first;
     let cli = site.cluster.cli();
@@ -199,9 +214,9 @@ fn address_returns_if_the_new_holder_dies() -> Result {
     site.cluster.nodes[second].power_off()?;
     let survivors = site.cluster.cli_at(&[first]);
     wait::until("the address to return", TIMEOUT, || {
-        survivors
-            .json(&["cluster", "address", "list"])
-            .is_ok_and(|list| list["addresses"][0]["nodes"][0] == *name)
+        survivors.json(&["cluster", "address", "list"]).is_ok_and(|list| {
+            list["addresses"][0]["nodes"][0] == *name && list["addresses"][0]["moving"] != true
+        })
     })?;
     wait::until("the address to serve again", Duration::from_secs(5), || {
         let page = HttpClient::connect(site.address, HOST).and_then(|mut client| client.get("/"));

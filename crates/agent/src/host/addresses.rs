@@ -51,6 +51,9 @@ struct VirtualIpStatus {
     eligibility: BTreeMap<IpAddr, Result<(), String>>,
     #[serde(rename = "held")]
     assigned_ips: BTreeSet<IpAddr>,
+    /// The addresses whose previous holder is still finishing its connections.
+    #[serde(default)]
+    shared_ips: BTreeSet<IpAddr>,
 }
 
 fn socket_path(data_dir: &Path) -> PathBuf {

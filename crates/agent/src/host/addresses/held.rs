@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use tracing::info;
+use tracing::{info, warn};
 
 use super::announce::{Announcer, Claim, MacAddress};
 use super::forwarding::{Forwarding, Partner};
@@ -135,6 +135,10 @@ impl HeldAddress {
         }
     }
 
+    pub(super) fn is_taking_over(&self) -> bool {
+        matches!(self.phase, Phase::TakingOver { .. })
+    }
+
     fn is_handing_over(&self) -> bool {
         matches!(self.phase, Phase::HandingOver { .. })
     }
@@ -172,9 +176,8 @@ impl HeldAddress {
             self.renewed_at = Some(now);
         }
         // The previous holder also replies to neighbors, unseen by this machine.
-        let is_urgent = self.is_contested
-            || matches!(self.phase, Phase::TakingOver { .. })
-            || now < self.acquired_at + ANNOUNCE_BURST_DURATION;
+        let is_urgent =
+            self.is_contested || self.is_taking_over() || now < self.acquired_at + ANNOUNCE_BURST_DURATION;
         // Announce only if a quorum has confirmed the configuration. Otherwise, a machine that cannot receive
         // packets could draw traffic away from the address's new holder.
         if is_confirmed && !self.is_handing_over() && (is_renewal_due || is_urgent) {
@@ -183,8 +186,17 @@ impl HeldAddress {
         Ok(())
     }
 
+    /// Gives the address up for good. Without a reset, a client that only receives would wait forever, and one with an
+    /// idle connection would lose its next request.
+    pub(super) fn release(&self) {
+        if let Err(reason) = interface::reset_connections(self.ip) {
+            warn!(ip = %self.ip, reason, "cannot reset the remaining connections");
+        }
+        self.remove_from_interface();
+    }
+
     /// If this fails, the kernel drops the address when its lifetime expires.
-    pub(super) fn remove_from_interface(&self) {
+    fn remove_from_interface(&self) {
         let _ = interface::remove(self.ip, &self.interface);
     }
 }

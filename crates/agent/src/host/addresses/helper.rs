@@ -164,7 +164,7 @@ impl AddressHelper {
                     .is_ok();
             if !should_keep {
                 info!(%ip, error = self.failures.get(ip).map(|(reason, _)| reason), "releasing address");
-                held_address.remove_from_interface();
+                held_address.release();
             }
             should_keep
         });
@@ -192,9 +192,11 @@ impl AddressHelper {
             DesiredAddress::Virtual { interface, .. } => Some((*ip, eligibility_of(ip, interface))),
             DesiredAddress::Floating => None,
         });
+        let shared_addresses = self.held_addresses.iter().filter(|(_, address)| address.is_taking_over());
         VirtualIpStatus {
             eligibility: eligibility_by_ip.collect(),
             assigned_ips: self.held_addresses.keys().copied().collect(),
+            shared_ips: shared_addresses.map(|(ip, _)| *ip).collect(),
         }
     }
 }

@@ -119,6 +119,12 @@ pub(super) fn remove(ip: IpAddr, interface: &str) -> Result<(), String> {
     run_ip_command(&["address", "del", &format!("{ip}/{}", max_prefix_len(ip)), "dev", interface])
 }
 
+/// Resets the TCP connections of a local address. Listening sockets are not affected.
+pub(super) fn reset_connections(ip: IpAddr) -> Result<(), String> {
+    let address = if ip.is_ipv4() { ip.to_string() } else { format!("[{ip}]") };
+    run_program("ss", "iproute2", &["--kill", "--tcp", "--numeric", "src", &address])
+}
+
 /// Checks that iproute2's `ip` command is installed.
 pub(super) fn check_ip_command() -> Result<(), String> {
     run_ip_command(&["-V"])

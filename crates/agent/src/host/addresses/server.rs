@@ -179,7 +179,10 @@ fn pending_updates(
         }));
         let holds_ip = address.nodes.contains(&node)
             && helper_status.as_ref().is_ok_and(|status| status.assigned_ips.contains(&ip));
-        if holds_ip && address.applied_nodes != address.nodes {
+        // A drain waits for this report, so that its machine stays up until its connections have finished.
+        let delays_drain = helper_status.as_ref().is_ok_and(|status| status.shared_ips.contains(&ip))
+            && address.applied_nodes.iter().filter_map(|id| state.nodes.get(id)).any(|node| node.draining);
+        if holds_ip && !delays_drain && address.applied_nodes != address.nodes {
             updates.push(AddressCommand::Applied {
                 address: name.clone(),
                 epoch: address.epoch,
