@@ -179,6 +179,30 @@ fn connections_survive_whichever_machine_gets_their_packets() -> Result {
     site.cluster.close()
 }
 
+/// The new holder found no previous one and forwards nothing, so connections that reach the old one would be reset.
+#[test]
+#[ignore = "needs root"]
+fn machine_that_was_cut_off_gives_up_the_address_quickly() -> Result {
+    let site = Site::start(ipv4)?;
+    let old_holder = site.holder()?;
+    let node = &site.cluster.nodes[old_holder];
+    let server = node.server_pid().ok_or_else(|| TestError::new("no server runs"))?;
+    // The link stays up, and after its return no server says that the address has moved.
+    faults::freeze(server)?;
+    node.netns()?.shell(
+        "nft 'add table netdev cut; add chain netdev cut in { type filter hook ingress device eth0 priority 0; policy drop; }'",
+    )?;
+    site.await_holders("the address to move", |holders| holders.len() == 2)?;
+    node.netns()?.shell("nft delete table netdev cut")?;
+    // This is shorter than a handover.
+    let result = wait::until("the old holder to give up", Duration::from_secs(15), || {
+        !site.holders().contains(&old_holder)
+    });
+    faults::thaw(server)?;
+    result?;
+    site.cluster.close()
+}
+
 /// Otherwise their clients would wait for a machine that is gone, instead of reconnecting.
 #[test]
 #[ignore = "needs root"]

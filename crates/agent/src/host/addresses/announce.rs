@@ -24,12 +24,21 @@ const MAX_PACKETS_PER_CHECK: usize = 1_000;
 const PROBE_ATTEMPTS: usize = 2;
 const PROBE_WAIT: Duration = Duration::from_millis(20);
 
-/// A packet that shows that another machine has the address.
+/// A packet from another machine about the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
-    pub(super) mac: MacAddress,
-    /// Only the assigned holder announces the address. The previous one still replies to questions about it.
-    pub(super) is_announcement: bool,
+pub(super) struct Message {
+    pub(super) kind: MessageKind,
+    pub(super) sender: MacAddress,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MessageKind {
+    /// The sender has been assigned the address.
+    Announcement,
+    /// The sender has the address on its interface, which is also true of the previous holder.
+    Use,
+    /// The sender asks who has the address.
+    Probe,
 }
 
 /// Announces one address on one interface.
@@ -67,7 +76,7 @@ impl Announcer {
         self.broadcast(&announcement(self.ip, self.mac));
     }
 
-    /// Asks which other machines have the address. Their replies appear in [`Self::claims`].
+    /// Asks which other machines have the address. Their replies appear in [`Self::receive`].
     pub(super) fn probe(&self) {
         self.broadcast(&probe(self.ip, self.mac));
     }
@@ -83,14 +92,14 @@ impl Announcer {
         };
     }
 
-    /// Returns the claims that other machines have made since the last call.
-    pub(super) fn claims(&self) -> Vec<Claim> {
+    /// Returns the messages that have arrived since the last call.
+    pub(super) fn receive(&self) -> Vec<Message> {
         let mut packet = [0; 128];
         let packets = std::iter::from_fn(|| {
             let length = (&self.socket).read(&mut packet).ok()?;
-            Some(parse_claim(self.ip, &packet[..length]))
+            Some(parse_message(self.ip, &packet[..length]))
         });
-        packets.take(MAX_PACKETS_PER_CHECK).flatten().filter(|claim| claim.mac != self.mac).collect()
+        packets.take(MAX_PACKETS_PER_CHECK).flatten().filter(|message| message.sender != self.mac).collect()
     }
 
     /// Returns another machine that has the address, if one replies at once.
@@ -98,7 +107,8 @@ impl Announcer {
         (0..PROBE_ATTEMPTS).find_map(|_| {
             self.probe();
             std::thread::sleep(PROBE_WAIT);
-            self.claims().first().map(|claim| claim.mac)
+            let reply = self.receive().into_iter().find(|message| message.kind != MessageKind::Probe)?;
+            Some(reply.sender)
         })
     }
 }
@@ -146,19 +156,30 @@ fn neighbor_message(kind: u8, flags: u8, target: Ipv6Addr, option: u8, mac: MacA
     [&[kind, 0, 0, 0, flags, 0, 0, 0][..], &target.octets(), &[option, 1], &mac].concat()
 }
 
-fn parse_claim(ip: IpAddr, packet: &[u8]) -> Option<Claim> {
-    let (is_claim, mac, is_announcement) = match ip {
+fn parse_message(ip: IpAddr, packet: &[u8]) -> Option<Message> {
+    let (kind, sender) = match ip {
         IpAddr::V4(ip) => {
-            let (sender, target) = (packet.get(28..32)?, packet.get(38..42)?);
-            (sender == ip.octets(), packet.get(22..28)?, sender == target)
+            let (source, target) = (packet.get(28..32)?, packet.get(38..42)?);
+            let kind = match (source == ip.octets(), target == ip.octets()) {
+                (true, true) => MessageKind::Announcement,
+                (true, false) => MessageKind::Use,
+                (false, true) if source == [0; 4] => MessageKind::Probe,
+                (false, _) => return None,
+            };
+            (kind, &packet[22..28])
         }
         IpAddr::V6(ip) => {
-            let (target, mac) = (packet.get(8..24)?, packet.get(26..32)?);
-            let is_claim = packet[0] == NEIGHBOR_ADVERTISEMENT && target == ip.octets();
-            (is_claim, mac, packet[4] & SOLICITED_FLAG == 0)
+            let sender = packet.get(26..32).filter(|_| packet[8..24] == ip.octets())?;
+            let kind = match packet[0] {
+                NEIGHBOR_ADVERTISEMENT if packet[4] & SOLICITED_FLAG == 0 => MessageKind::Announcement,
+                NEIGHBOR_ADVERTISEMENT => MessageKind::Use,
+                NEIGHBOR_SOLICITATION => MessageKind::Probe,
+                _ => return None,
+            };
+            (kind, sender)
         }
     };
-    is_claim.then_some(Claim { mac: mac.try_into().ok()?, is_announcement })
+    Some(Message { kind, sender: sender.try_into().ok()? })
 }
 
 #[cfg(test)]
@@ -172,10 +193,16 @@ mod tests {
         for (ip, other_ip) in [("192.0.2.10", "192.0.2.11"), ("2001:db8::10", "2001:db8::11")] {
             let ip = ip.parse().unwrap();
             let packet = announcement(ip, MAC);
-            assert_eq!(parse_claim(ip, &packet), Some(Claim { mac: MAC, is_announcement: true }));
-            assert_eq!(parse_claim(other_ip.parse().unwrap(), &packet), None);
-            assert!((0..packet.len()).all(|length| parse_claim(ip, &packet[..length]).is_none()));
-            assert_eq!(parse_claim(ip, &probe(ip, MAC)), None);
+            assert_eq!(
+                parse_message(ip, &packet),
+                Some(Message { kind: MessageKind::Announcement, sender: MAC })
+            );
+            assert_eq!(parse_message(other_ip.parse().unwrap(), &packet), None);
+            assert!((0..packet.len()).all(|length| parse_message(ip, &packet[..length]).is_none()));
+            assert_eq!(
+                parse_message(ip, &probe(ip, MAC)),
+                Some(Message { kind: MessageKind::Probe, sender: MAC })
+            );
         }
     }
 
@@ -187,7 +214,7 @@ mod tests {
             (IpAddr::V4(v4), arp_request(v4, "192.0.2.1".parse().unwrap(), MAC)),
             (IpAddr::V6(v6), neighbor_message(NEIGHBOR_ADVERTISEMENT, SOLICITED_FLAG | 0x20, v6, 2, MAC)),
         ] {
-            assert_eq!(parse_claim(ip, &packet), Some(Claim { mac: MAC, is_announcement: false }));
+            assert_eq!(parse_message(ip, &packet), Some(Message { kind: MessageKind::Use, sender: MAC }));
         }
     }
 }

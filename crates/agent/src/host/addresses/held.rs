@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tracing::{info, warn};
 
-use super::announce::{Announcer, Claim, MacAddress};
+use super::announce::{Announcer, MacAddress, Message, MessageKind};
 use super::forwarding::{Forwarding, Partner};
 use super::{DesiredAddress, RENEW_INTERVAL, interface};
 
@@ -23,6 +23,8 @@ const MAX_TAKEOVER_TIME: Duration = Duration::from_secs(35);
 /// [`MAX_UNANSWERED_PROBES`] in a row, so that clients learn that their connections are gone.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_UNANSWERED_PROBES: u8 = 3;
+/// If the new holder sends no probe for this long, it forwards nothing, so the previous one has no reason to stay.
+const MAX_PROBE_PAUSE: Duration = Duration::from_secs(2);
 /// How long a machine whose link has returned listens for the announcements of a new holder.
 const LISTEN_TIME: Duration = RENEW_INTERVAL.saturating_mul(2);
 
@@ -38,7 +40,8 @@ enum Phase {
     HandingOver {
         since: Instant,
         next: Option<MacAddress>,
-        /// Whether the server has said so. Otherwise, only that announcement has.
+        probed_at: Instant,
+        /// Whether the server has reassigned the address. If not, this machine has only seen another one announce it.
         is_reassigned: bool,
     },
 }
@@ -98,30 +101,42 @@ impl HeldAddress {
         if interface.as_ref().is_some_and(|name| *name != self.interface) {
             return false;
         }
-        let claims = self.announcer.claims();
-        self.is_contested = !claims.is_empty();
-        let announced_by = claims.iter().rfind(|claim| claim.is_announcement).map(|claim| claim.mac);
+        let messages = self.announcer.receive();
+        self.is_contested = messages.iter().any(|message| message.kind != MessageKind::Probe);
+        let announcement = messages.iter().rfind(|message| message.kind == MessageKind::Announcement);
+        let announced_by = announcement.map(|message| message.sender);
         match &mut self.phase {
+            // An address that is assigned back needs no confirmation, because this machine still has it.
             Phase::HandingOver { is_reassigned, .. } if *hold && (is_confirmed || *is_reassigned) => {
                 self.take_over(now);
             }
-            Phase::HandingOver { since, next, is_reassigned } => {
+            Phase::HandingOver { since, next, probed_at, is_reassigned } => {
                 (*next, *is_reassigned) = (announced_by.or(*next), !hold);
-                return self.forwarding.is_active() && now < *since + HANDOVER_TIME
+                if next.is_some_and(|sender| messages.contains(&Message { kind: MessageKind::Probe, sender }))
+                {
+                    *probed_at = now;
+                }
+                let do_both_forward = self.forwarding.is_active() && now < *probed_at + MAX_PROBE_PAUSE;
+                return do_both_forward && now < *since + HANDOVER_TIME
                     || *is_reassigned && now < *since + ANNOUNCEMENT_WAIT;
             }
             _ if !hold || !is_confirmed && announced_by.is_some() => {
                 info!(ip = %self.ip, "handing the address over");
-                self.phase = Phase::HandingOver { since: now, next: announced_by, is_reassigned: !hold };
+                self.phase = Phase::HandingOver {
+                    since: now,
+                    next: announced_by,
+                    probed_at: now,
+                    is_reassigned: !hold,
+                };
             }
-            _ => self.watch_previous_holder(&claims, now),
+            _ => self.watch_previous_holder(&messages, now),
         }
         true
     }
 
-    fn watch_previous_holder(&mut self, claims: &[Claim], now: Instant) {
+    fn watch_previous_holder(&mut self, messages: &[Message], now: Instant) {
         let Phase::TakingOver { previous, probed_at, unanswered_probes } = &mut self.phase else { return };
-        if claims.iter().any(|claim| claim.mac == *previous) {
+        if messages.contains(&Message { kind: MessageKind::Use, sender: *previous }) {
             *unanswered_probes = 0;
         }
         if now < *probed_at + PROBE_INTERVAL {
@@ -129,6 +144,8 @@ impl HeldAddress {
         }
         if now >= self.acquired_at + MAX_TAKEOVER_TIME || *unanswered_probes == MAX_UNANSWERED_PROBES {
             self.phase = Phase::Holding;
+            // Neighbors may still send to the previous holder. Correct that even if the quorum was lost meanwhile.
+            self.announcer.announce();
         } else {
             (*probed_at, *unanswered_probes) = (now, *unanswered_probes + 1);
             self.announcer.probe();
@@ -186,10 +203,12 @@ impl HeldAddress {
         Ok(())
     }
 
-    /// Gives the address up for good. Without a reset, a client that only receives would wait forever, and one with an
-    /// idle connection would lose its next request.
-    pub(super) fn release(&self) {
-        if let Err(reason) = interface::reset_connections(self.ip) {
+    /// Gives the address up, and resets its connections unless it may return to this machine. Without a reset, a client
+    /// that only receives would wait forever, and one with an idle connection would lose its next request.
+    pub(super) fn release(&self, is_removed_from_cluster: bool) {
+        if (is_removed_from_cluster || self.is_handing_over())
+            && let Err(reason) = interface::reset_connections(self.ip)
+        {
             warn!(ip = %self.ip, reason, "cannot reset the remaining connections");
         }
         self.remove_from_interface();

@@ -164,7 +164,7 @@ impl AddressHelper {
                     .is_ok();
             if !should_keep {
                 info!(%ip, error = self.failures.get(ip).map(|(reason, _)| reason), "releasing address");
-                held_address.release();
+                held_address.release(!self.desired_addresses.contains_key(ip));
             }
             should_keep
         });

@@ -179,7 +179,7 @@ fn pending_updates(
         }));
         let holds_ip = address.nodes.contains(&node)
             && helper_status.as_ref().is_ok_and(|status| status.assigned_ips.contains(&ip));
-        // A drain waits for this report, so that its machine stays up until its connections have finished.
+        // Delay the report, so that a draining previous holder stays up until its connections have finished.
         let delays_drain = helper_status.as_ref().is_ok_and(|status| status.shared_ips.contains(&ip))
             && address.applied_nodes.iter().filter_map(|id| state.nodes.get(id)).any(|node| node.draining);
         if holds_ip && !delays_drain && address.applied_nodes != address.nodes {
