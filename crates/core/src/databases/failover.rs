@@ -17,20 +17,36 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
         && databases.any(|database| is_failing_over(DatabaseView::new(state, database), now))
 }
 
+/// Whether the planner should leave an environment's releases unjudged: during a failover, and while instances have not
+/// recovered from one.
+///
+/// Commits also wait when the synchronous standby is lost, but nothing records when another standby has replaced it.
+/// So [`RECONNECT_TIME`] cannot follow that moment, and instances that fail their health check get time to recover
+/// after the loss of any copy. Log entries use [`affects`] instead, because their effect must not change.
+pub(crate) fn defers_verdict(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
+    let has_lost_copy = |database| {
+        let view = DatabaseView::new(state, database);
+        view.database.copies.keys().any(|id| has_just_failed(view, *id, now))
+    };
+    affects(state, environment, now)
+        || state.format().excuses_failovers()
+            && state.environments.get(&environment).is_some_and(|e| linked(state, e).any(has_lost_copy))
+            && state.instances_in(environment).any(|i| i.was_ready && i.is_unhealthy())
+}
+
 fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {
     let database = view.database;
-    let is_recent = |since: Millis, limit| now < since.saturating_add(limit);
-    // Count a database copy on an unreachable node as failed, because edges notice a dead machine before the
-    // node's lease expires. Check the synchronous standby as well as the primary, because commits wait for
-    // the standby.
-    let has_just_failed = |id: &CopyId| {
-        let Some((copy, node)) = database.copies.get(id).zip(view.node(*id)) else { return false };
-        let since = copy.since.max(node.degraded.map_or(0, |degraded| degraded.since));
-        (database.primary().is_none() || node.unreachable || view.instance(DatabasePart::Copy(*id)).is_none())
-            && is_recent(since, MAX_FAILOVER_TIME)
-    };
     let primary = database.primary().and_then(|id| database.copies.get(&id));
-    primary.is_some_and(|primary| is_recent(primary.since, RECONNECT_TIME))
+    // Check the synchronous standby as well as the primary, because commits wait for the standby.
+    primary.is_some_and(|primary| now < primary.since.saturating_add(RECONNECT_TIME))
         || database.switch.is_some_and(|switch| switch.stage != SwitchStage::Preparing)
-        || database.promotable.iter().chain(&database.last_primary).any(has_just_failed)
+        || database.promotable.iter().chain(&database.last_primary).any(|id| has_just_failed(view, *id, now))
+}
+
+/// A copy on an unreachable node counts as failed, because edges notice a dead machine before the node's lease expires.
+fn has_just_failed(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
+    let Some((copy, node)) = view.database.copies.get(&id).zip(view.node(id)) else { return false };
+    let since = copy.since.max(node.degraded.map_or(0, |degraded| degraded.since));
+    (view.database.primary().is_none() || node.unreachable || view.instance(DatabasePart::Copy(id)).is_none())
+        && now < since.saturating_add(MAX_FAILOVER_TIME)
 }

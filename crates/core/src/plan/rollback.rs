@@ -84,7 +84,7 @@ fn work_failure(
 ) -> Option<Cause> {
     let rules = &release.spec.rollback;
     let is_excused =
-        failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
+        failover::defers_verdict(state, deployment.environment, now) && !has_control_group(state, deployment);
     let analysis = Analysis::of_deployment(deployment, rules);
     // Roll back for worker errors only if the previous release was observed for long enough to compare the
     // two. Without that baseline, the previous release may log just as many errors.
@@ -124,7 +124,7 @@ fn instance_failure(
     release: &Release,
     now: Millis,
 ) -> Option<Cause> {
-    let is_failing_over = failover::affects(state, deployment.environment, now);
+    let is_failing_over = failover::defers_verdict(state, deployment.environment, now);
     let is_excused =
         |i: &Instance| i.excused || i.was_ready && is_failing_over || is_shared_failure(state, deployment, i);
     let has_crash_loop = deployment.crashes >= release.spec.rollback.crash_limit;

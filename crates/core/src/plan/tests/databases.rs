@@ -3,6 +3,7 @@
 mod access;
 mod names;
 mod shared_image;
+mod standby_loss;
 mod unattended;
 mod valkey;
 mod versions;
