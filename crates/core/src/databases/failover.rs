@@ -1,14 +1,14 @@
 //! Detects database failovers, so that the errors they cause are not blamed on an application's release.
 
-use super::DatabaseView;
 use super::routing::linked;
-use crate::model::{ClusterState, CopyId, DatabasePart, EnvironmentId, Millis, SwitchStage};
+use super::{DatabaseView, is_alive};
+use crate::model::{ClusterState, CopyId, Database, DatabasePart, EnvironmentId, Millis, SwitchStage};
 
 /// How long applications may take to reconnect, and to pass their health checks again.
 const RECONNECT_TIME: Millis = 20_000;
 /// Longest time for which an application's failures are attributed to a failover. Without this limit, a long
 /// database outage would hide a bad release.
-const MAX_FAILOVER_TIME: Millis = 120_000;
+pub(crate) const MAX_FAILOVER_TIME: Millis = 120_000;
 
 /// Whether a database that the environment is linked to is failing over, or has only just done so.
 pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
@@ -17,21 +17,23 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
         && databases.any(|database| is_failing_over(DatabaseView::new(state, database), now))
 }
 
-/// Whether the planner should leave an environment's releases unjudged: during a failover, and while instances have not
-/// recovered from one.
+/// Whether a database that the environment is linked to has just lost any of its copies.
 ///
 /// Commits also wait when the synchronous standby is lost, but nothing records when another standby has replaced it.
-/// So [`RECONNECT_TIME`] cannot follow that moment, and instances that fail their health check get time to recover
-/// after the loss of any copy. Log entries use [`affects`] instead, because their effect must not change.
-pub(crate) fn defers_verdict(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
-    let has_lost_copy = |database| {
-        let view = DatabaseView::new(state, database);
-        view.database.copies.keys().any(|id| has_just_failed(view, *id, now))
+/// So [`RECONNECT_TIME`] cannot follow that moment. Only the planner uses this; log entries use [`affects`].
+pub(crate) fn has_just_lost_copy(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
+    let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
+    let has_lost_copy = |database: &Database| {
+        database.copies.iter().any(|(id, copy)| {
+            // The loss of a standby gets its time only when the planner has ended its session, which it does at once.
+            let is_unrecorded = database.lock_holder != Some(*id)
+                && copy
+                    .session
+                    .is_some_and(|session| !state.instances.get(&session.instance).is_some_and(is_alive));
+            is_unrecorded || has_just_failed(DatabaseView::new(state, database), *id, now)
+        })
     };
-    affects(state, environment, now)
-        || state.format().excuses_failovers()
-            && state.environments.get(&environment).is_some_and(|e| linked(state, e).any(has_lost_copy))
-            && state.instances_in(environment).any(|i| i.was_ready && i.is_unhealthy())
+    state.format().excuses_failovers() && databases.any(has_lost_copy)
 }
 
 fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {

@@ -84,7 +84,7 @@ fn work_failure(
 ) -> Option<Cause> {
     let rules = &release.spec.rollback;
     let is_excused =
-        failover::defers_verdict(state, deployment.environment, now) && !has_control_group(state, deployment);
+        failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
     let analysis = Analysis::of_deployment(deployment, rules);
     // Roll back for worker errors only if the previous release was observed for long enough to compare the
     // two. Without that baseline, the previous release may log just as many errors.
@@ -117,6 +117,15 @@ fn new_instances<'a>(
     instances.filter(|i| i.process != RELEASE_PROCESS)
 }
 
+/// Whether new instances fail their health check, but may only need time to recover from the loss of a database's copy.
+/// The deployment is then neither rolled back for them nor ended.
+pub(super) fn awaits_recovery(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {
+    deployment.watch_until.is_none_or(|end| now < end.saturating_add(failover::MAX_FAILOVER_TIME))
+        && !deployment.is_promoted
+        && new_instances(state, deployment).any(|i| i.was_ready && i.is_unhealthy())
+        && failover::has_just_lost_copy(state, deployment.environment, now)
+}
+
 /// Returns a cause if the new instances exit or fail their health checks.
 fn instance_failure(
     state: &ClusterState,
@@ -124,7 +133,8 @@ fn instance_failure(
     release: &Release,
     now: Millis,
 ) -> Option<Cause> {
-    let is_failing_over = failover::defers_verdict(state, deployment.environment, now);
+    let is_failing_over =
+        failover::affects(state, deployment.environment, now) || awaits_recovery(state, deployment, now);
     let is_excused =
         |i: &Instance| i.excused || i.was_ready && is_failing_over || is_shared_failure(state, deployment, i);
     let has_crash_loop = deployment.crashes >= release.spec.rollback.crash_limit;

@@ -2,7 +2,7 @@
 
 use super::probation::CHECK_INTERVAL;
 use super::target::{MINOR, judge};
-use super::{Plan, prepare, receipt};
+use super::{Plan, prepare, receipt, rollback};
 use crate::command::Action;
 use crate::databases::failover;
 use crate::model::{
@@ -25,12 +25,13 @@ pub(super) fn plan_end(
     plan: &mut Plan,
 ) -> bool {
     let is_doubtful = analysis(state, deployment).is_some_and(|analysis| analysis.is_doubtful(now));
-    let is_excused = failover::defers_verdict(state, environment.id, now);
+    let is_excused = failover::affects(state, environment.id, now);
     if seems_to_fail(state, deployment, now) || is_excused {
         plan.schedule_wakeup(now.saturating_add(CHECK_INTERVAL));
     }
     if !plan.check_due(now, deployment.watch_until.unwrap_or(now))
         || awaits_verdict(state, deployment, deployment.watch_until, now)
+        || rollback::awaits_recovery(state, deployment, now)
         || !deployment.contracts_schema && !receipt::collect(state, deployment, now, plan)
     {
         return false;
