@@ -4,7 +4,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, id};
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
@@ -254,6 +254,11 @@ impl NetNamespace {
     /// Removes the addresses that the address helper added, as a reboot would.
     pub(crate) fn remove_temporary_addresses(&self) -> Result {
         run("ip", &["-n", &self.namespace, "addr", "flush", "dev", "eth0", "deprecated"]).map(drop)
+    }
+
+    /// Returns whether an interface of the namespace has the address.
+    pub fn has_address(&self, ip: IpAddr) -> Result<bool> {
+        Ok(!self.shell(&format!("ip -brief address show to {ip}"))?.trim().is_empty())
     }
 
     fn create(&self, bridge: &str) -> Result {

@@ -153,9 +153,8 @@ impl Shop {
     }
 
     pub(super) fn address_holder(&self) -> Result<usize> {
-        let script = format!("ip -brief address show to {}", self.virtual_ip);
         let has_address = |node: &Node| {
-            node.netns().and_then(|net| net.shell(&script)).is_ok_and(|text| !text.trim().is_empty())
+            node.netns().and_then(|net| net.has_address(self.virtual_ip.into())).unwrap_or(false)
         };
         wait::find("a node to hold the virtual IP", TIMEOUT, || {
             let mut holders = (0..3).filter(|index| has_address(&self.cluster.nodes[*index]));

@@ -13,7 +13,6 @@ use temps_tests::cluster::node::Node;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
 use temps_tests::faults::outages::{Fault, OutageTrial};
-use temps_tests::machine::capture_stdout;
 use temps_tests::services::name_server::{NameServer, TSIG_SECRET};
 use temps_tests::{check, check_eq, wait};
 
@@ -123,9 +122,7 @@ fn public_addresses_follow_serving_nodes() -> Result {
     let holder = cluster.nodes[last_node].netns()?;
     holder.set_link_down()?;
     wait::until("an unplugged machine to give up the virtual IP", TIMEOUT, || {
-        let mut command = holder.command("ip");
-        command.args(["address", "show", "to", &ip.to_string()]);
-        capture_stdout(command, "ip").is_ok_and(|list| list.is_empty())
+        matches!(holder.has_address(ip.into()), Ok(false))
     })?;
     holder.set_link_up()?;
     wait::until("the unclaimed virtual IP to return without a quorum", TIMEOUT, || {

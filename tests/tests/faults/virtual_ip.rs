@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::clients::http_client::HttpClient;
+use temps_tests::clients::http_client;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
@@ -32,10 +32,9 @@ impl Site {
 
     /// Returns the machines that have the address.
     fn holders(&self) -> Vec<usize> {
-        let script = format!("ip -brief address show to {}", self.address.ip());
         let has_address = |index: &usize| {
-            let output = self.cluster.nodes[*index].netns().and_then(|netns| netns.shell(&script));
-            output.is_ok_and(|text| !text.trim().is_empty())
+            let netns = self.cluster.nodes[*index].netns();
+            netns.and_then(|netns| netns.has_address(self.address.ip())).unwrap_or(false)
         };
         (0..3).filter(has_address).collect()
     }
@@ -218,7 +217,7 @@ fn connections_are_reset_if_the_previous_holder_dies() -> Result {
         Err(ErrorKind::ConnectionReset),
         "on the old connection"
     );
-    check_eq!(HttpClient::connect(site.address, HOST)?.get("/")?.status, 200, "on a new connection");
+    check_eq!(http_client::get(site.address, HOST, "/")?.status, 200, "on a new connection");
     site.cluster.close()
 }
 
@@ -243,8 +242,7 @@ fn address_returns_if_the_new_holder_dies() -> Result {
         })
     })?;
     wait::until("the address to serve again", Duration::from_secs(5), || {
-        let page = HttpClient::connect(site.address, HOST).and_then(|mut client| client.get("/"));
-        page.is_ok_and(|page| page.status == 200)
+        http_client::get(site.address, HOST, "/").is_ok_and(|page| page.status == 200)
     })?;
     site.cluster.close()
 }
