@@ -1,6 +1,6 @@
 //! Which copies of a database may lead, stop or leave.
 
-use super::{DatabaseView, patroni};
+use super::{DatabaseView, is_alive, patroni};
 use crate::model::{
     ClusterState, CopyId, CopyStatus, DatabaseEngine, DatabasePart, InstanceGroup, Node, NodeId,
 };
@@ -122,6 +122,12 @@ impl<'a> DatabaseView<'a> {
     /// Returns the node for a further copy.
     pub(crate) fn spare_node(self) -> Option<NodeId> {
         self.pick_node(|node| self.database.copies.values().any(|copy| copy.node == node))
+    }
+
+    /// Whether a copy still has a session although the instance that opened it has stopped.
+    pub(crate) fn has_dead_session(self, copy: CopyId) -> bool {
+        let session = self.database.copies.get(&copy).and_then(|copy| copy.session);
+        session.is_some_and(|session| !self.state.instances.get(&session.instance).is_some_and(is_alive))
     }
 
     /// Whether a copy must not have the lock, because most edges cannot reach it and another copy could lead.

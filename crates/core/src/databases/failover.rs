@@ -1,8 +1,8 @@
 //! Detects database failovers, so that the errors they cause are not blamed on an application's release.
 
+use super::DatabaseView;
 use super::routing::linked;
-use super::{DatabaseView, is_alive};
-use crate::model::{ClusterState, CopyId, Database, DatabasePart, EnvironmentId, Millis, SwitchStage};
+use crate::model::{ClusterState, CopyId, DatabasePart, EnvironmentId, Millis, SwitchStage};
 
 /// How long applications may take to reconnect, and to pass their health checks again.
 const RECONNECT_TIME: Millis = 20_000;
@@ -23,15 +23,11 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
 /// So [`RECONNECT_TIME`] cannot follow that moment. Only the planner uses this; log entries use [`affects`].
 pub(crate) fn has_just_lost_copy(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
     let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
-    let has_lost_copy = |database: &Database| {
-        database.copies.iter().any(|(id, copy)| {
-            // The loss of a standby gets its time only when the planner has ended its session, which it does at once.
-            let is_unrecorded = database.lock_holder != Some(*id)
-                && copy
-                    .session
-                    .is_some_and(|session| !state.instances.get(&session.instance).is_some_and(is_alive));
-            is_unrecorded || has_just_failed(DatabaseView::new(state, database), *id, now)
-        })
+    let has_lost_copy = |database| {
+        let view = DatabaseView::new(state, database);
+        // The loss of a standby gets its time only when the planner has ended its session, which it does at once.
+        let is_unrecorded = |id| database.lock_holder != Some(id) && view.has_dead_session(id);
+        view.copy_ids().any(|id| is_unrecorded(id) || has_just_failed(view, id, now))
     };
     state.format().excuses_failovers() && databases.any(has_lost_copy)
 }

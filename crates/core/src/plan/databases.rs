@@ -6,7 +6,7 @@ mod switchover;
 
 use super::Plan;
 use crate::command::{Action, DatabaseStep};
-use crate::databases::{self, DatabaseView, is_alive};
+use crate::databases::{self, DatabaseView};
 use crate::model::{
     ClusterState, CopyId, CopyStatus, DatabasePart, DatabaseProblem, EnvironmentStatus, Millis, NodeStatus,
     OpenProblem,
@@ -55,8 +55,8 @@ fn run(part: DatabasePart) -> DatabaseStep {
 }
 
 fn end_session(view: DatabaseView<'_>) -> Option<DatabaseStep> {
-    view.database.copies.iter().find_map(|(id, copy)| {
-        let is_dead = !view.state.instances.get(&copy.session?.instance).is_some_and(is_alive);
+    view.database.copies.iter().filter(|(_, copy)| copy.session.is_some()).find_map(|(id, _)| {
+        let is_dead = view.has_dead_session(*id);
         let has_lock = view.database.lock_holder == Some(*id);
         let must_end =
             if has_lock { is_dead && !view.works_unattended() || view.is_cut_off(*id) } else { is_dead };
