@@ -117,12 +117,19 @@ fn new_instances<'a>(
     instances.filter(|i| i.process != RELEASE_PROCESS)
 }
 
-/// Whether new instances fail their health check, but may only need time to recover from the loss of a database's copy.
-/// The deployment is then neither rolled back for them nor ended.
+/// Whether the deployment must not end yet, because some of its instances may still recover.
 pub(super) fn awaits_recovery(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {
-    deployment.watch_until.is_none_or(|end| now < end.saturating_add(failover::MAX_FAILOVER_TIME))
-        && !deployment.is_promoted
-        && new_instances(state, deployment).any(|i| i.was_ready && i.is_unhealthy())
+    !deployment.is_promoted
+        && new_instances(state, deployment).any(|i| may_recover(state, deployment, i, now))
+}
+
+/// Whether an instance fails its health check, but may only need time to recover from the loss of a database's copy.
+/// Without surge it gets no time, because it would be stopped before a replacement has shown that the release works.
+fn may_recover(state: &ClusterState, deployment: &Deployment, instance: &Instance, now: Millis) -> bool {
+    instance.was_ready
+        && instance.is_unhealthy()
+        && state.releases.get(&instance.release).is_some_and(|r| limits(&r.spec, &instance.process).surge > 0)
+        && deployment.watch_until.is_none_or(|end| now < end.saturating_add(failover::MAX_FAILOVER_TIME))
         && failover::has_just_lost_copy(state, deployment.environment, now)
 }
 
@@ -133,10 +140,13 @@ fn instance_failure(
     release: &Release,
     now: Millis,
 ) -> Option<Cause> {
-    let is_failing_over =
-        failover::affects(state, deployment.environment, now) || awaits_recovery(state, deployment, now);
-    let is_excused =
-        |i: &Instance| i.excused || i.was_ready && is_failing_over || is_shared_failure(state, deployment, i);
+    let is_failing_over = failover::affects(state, deployment.environment, now);
+    let is_excused = |i: &Instance| {
+        i.excused
+            || i.was_ready && is_failing_over
+            || may_recover(state, deployment, i, now)
+            || is_shared_failure(state, deployment, i)
+    };
     let has_crash_loop = deployment.crashes >= release.spec.rollback.crash_limit;
     let failure =
         new_instances(state, deployment).find_map(|i| failure_of(release, i).filter(|_| !is_excused(i)));

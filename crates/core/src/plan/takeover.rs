@@ -39,6 +39,7 @@ pub(super) fn plan_takeover(
         }
         (Phase::Watching, None)
             if rollback::rollback_cause(state, deployment, now).is_none()
+                && !rollback::awaits_recovery(state, deployment, now)
                 && !watch::awaits_verdict(state, deployment, deployment.timings.live_at, now) =>
         {
             [watch::end(state, deployment, now), vec![begin]].concat()
