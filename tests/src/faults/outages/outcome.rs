@@ -7,7 +7,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::visitors::TrialRecords;
-use super::{Fault, OutageTrial, REPLICATED_PROJECT, SINGLE_INSTANCE_PROJECT, TrialCluster};
+use super::{
+    Fault, MIN_FAULT_DURATION, OutageTrial, REPLICATED_PROJECT, SINGLE_INSTANCE_PROJECT, TrialCluster,
+};
 use crate::cluster::deployment::json_str;
 use crate::load::{Cause, RequestKind, RequestRecord};
 
@@ -121,7 +123,7 @@ impl Outcome {
         if trial.fault != Fault::TotalPowerLoss {
             outcome.check_notifications(trial.fault, site);
         }
-        outcome.check_limits(trial.fault);
+        outcome.check_limits(trial.fault, records);
         outcome
     }
 
@@ -174,7 +176,7 @@ impl Outcome {
         }
     }
 
-    fn check_limits(&mut self, fault: Fault) {
+    fn check_limits(&mut self, fault: Fault, records: &TrialRecords) {
         let (latency_limit, detection_limit) =
             if fault == Fault::HungInstance { (5.0, 5.0) } else { (2.0, 1.0) };
         let mut limits = vec![
@@ -185,6 +187,17 @@ impl Outcome {
         if let Some(seconds) = self.virtual_ip_failover {
             limits.push(("moving the virtual IP", seconds, 3.0));
             limits.push(("replacing the single instance", self.single_instance_gap, 17.0));
+        }
+        if fault == Fault::PowerLoss {
+            let boots_at = records.fault_at + MIN_FAULT_DURATION;
+            let later_requests =
+                records.replicated_requests.iter().filter(|record| record.sent_at >= boots_at);
+            let slowest = later_requests.map(|record| record.latency).max().unwrap_or_default();
+            limits.push((
+                "a request after the boot",
+                slowest.as_secs_f64(),
+                MAX_NORMAL_LATENCY.as_secs_f64(),
+            ));
         }
         let exceeded_limits = limits.into_iter().filter(|(_, actual, limit)| actual > limit);
         self.missed_limits = exceeded_limits

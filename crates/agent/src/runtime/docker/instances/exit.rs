@@ -75,7 +75,10 @@ async fn determine_exit(
     if state_dir.is_stop_requested() {
         return exit_after_stop_request(state_dir, last_inspection.as_ref());
     }
-    if last_inspection.as_ref().is_none_or(has_just_exited) {
+    // After a power loss, the engine dates every exit to its own start. Do not wait for a cause then, because the
+    // edge's saved routing table lists the dead containers until their exits are known.
+    let has_rebooted = state_dir.record().ok().flatten().is_some_and(|record| record.predates_boot());
+    if !has_rebooted && last_inspection.as_ref().is_none_or(has_just_exited) {
         tokio::time::sleep(EXIT_CAUSE_DELAY).await;
     }
     let name = runtime.owner.container_name(instance);
