@@ -2,7 +2,7 @@
 
 use super::DatabaseView;
 use super::routing::linked;
-use crate::model::{ClusterState, CopyId, DatabasePart, EnvironmentId, Millis, SwitchStage};
+use crate::model::{ClusterState, CopyId, DatabasePart, EnvironmentId, Millis, NodeStatus, SwitchStage};
 
 /// How long applications may take to reconnect, and to pass their health checks again.
 const RECONNECT_TIME: Millis = 20_000;
@@ -17,17 +17,33 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
         && databases.any(|database| is_failing_over(DatabaseView::new(state, database), now))
 }
 
+/// Whether a linked database may be the cause of the environment's failed requests and logged errors.
+///
+/// After the loss of a standby's machine, requests can still fail when another standby has taken over, which ends
+/// [`affects`]. So any copy's lost machine counts too, but only briefly, because a bad release keeps serving meanwhile.
+pub(crate) fn affects_requests(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
+    let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
+    let has_lost_machine = |database| {
+        let view = DatabaseView::new(state, database);
+        let is_gone =
+            |id| view.node(id).is_some_and(|node| node.unreachable || node.status == NodeStatus::Lost);
+        view.copy_ids().any(|id| is_gone(id) && has_failed_within(RECONNECT_TIME, view, id, now))
+    };
+    affects(state, environment, now)
+        || state.format().excuses_lost_standbys() && databases.any(has_lost_machine)
+}
+
 /// Whether a database that the environment is linked to has just lost any of its copies.
 ///
 /// Commits also wait when the synchronous standby is lost, but nothing records when another standby has replaced it.
-/// So [`RECONNECT_TIME`] cannot follow that moment. Only the planner uses this; log entries use [`affects`].
+/// So [`RECONNECT_TIME`] cannot follow that moment. Only the planner uses this, for health checks.
 pub(crate) fn has_just_lost_copy(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
     let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
     let has_lost_copy = |database| {
         let view = DatabaseView::new(state, database);
         // The loss of a standby gets its time only when the planner has ended its session, which it does at once.
         let is_unrecorded = |id| database.lock_holder != Some(id) && view.has_dead_session(id);
-        view.copy_ids().any(|id| is_unrecorded(id) || has_just_failed(view, id, now))
+        view.copy_ids().any(|id| is_unrecorded(id) || has_failed_within(MAX_FAILOVER_TIME, view, id, now))
     };
     state.format().excuses_failovers() && databases.any(has_lost_copy)
 }
@@ -38,13 +54,17 @@ fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {
     // Check the synchronous standby as well as the primary, because commits wait for the standby.
     primary.is_some_and(|primary| now < primary.since.saturating_add(RECONNECT_TIME))
         || database.switch.is_some_and(|switch| switch.stage != SwitchStage::Preparing)
-        || database.promotable.iter().chain(&database.last_primary).any(|id| has_just_failed(view, *id, now))
+        || database
+            .promotable
+            .iter()
+            .chain(&database.last_primary)
+            .any(|id| has_failed_within(MAX_FAILOVER_TIME, view, *id, now))
 }
 
 /// A copy on an unreachable node counts as failed, because edges notice a dead machine before the node's lease expires.
-fn has_just_failed(view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
+fn has_failed_within(period: Millis, view: DatabaseView<'_>, id: CopyId, now: Millis) -> bool {
     let Some((copy, node)) = view.database.copies.get(&id).zip(view.node(id)) else { return false };
     let since = copy.since.max(node.degraded.map_or(0, |degraded| degraded.since));
     (view.database.primary().is_none() || node.unreachable || view.instance(DatabasePart::Copy(id)).is_none())
-        && now < since.saturating_add(MAX_FAILOVER_TIME)
+        && now < since.saturating_add(period)
 }

@@ -45,7 +45,7 @@ pub(super) fn plan_probation(
 ) -> Vec<Action> {
     let Some((probation, release)) = watched_release(state, environment) else { return Vec::new() };
     plan.schedule_wakeup(now.saturating_add(CHECK_INTERVAL));
-    if failover::affects(state, environment.id, now) {
+    if failover::affects_requests(state, environment.id, now) {
         return Vec::new();
     }
     let failure = match release.verdict {

@@ -83,8 +83,8 @@ fn work_failure(
     now: Millis,
 ) -> Option<Cause> {
     let rules = &release.spec.rollback;
-    let is_excused =
-        failover::affects(state, deployment.environment, now) && !has_control_group(state, deployment);
+    let is_excused = failover::affects_requests(state, deployment.environment, now)
+        && !has_control_group(state, deployment);
     let analysis = Analysis::of_deployment(deployment, rules);
     // Roll back for worker errors only if the previous release was observed for long enough to compare the
     // two. Without that baseline, the previous release may log just as many errors.

@@ -25,7 +25,7 @@ pub(super) fn plan_end(
     plan: &mut Plan,
 ) -> bool {
     let is_doubtful = analysis(state, deployment).is_some_and(|analysis| analysis.is_doubtful(now));
-    let is_excused = failover::affects(state, environment.id, now);
+    let is_excused = failover::affects_requests(state, environment.id, now);
     if seems_to_fail(state, deployment, now) || is_excused {
         plan.schedule_wakeup(now.saturating_add(CHECK_INTERVAL));
     }

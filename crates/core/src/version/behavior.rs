@@ -332,5 +332,8 @@ questions! {
         /// A database records its engine and Debian versions. Its containers report the revision of the
         /// `temps-database` program that they run.
         records_database_versions,
+        /// Requests that fail just after a linked database has lost the machine of any copy do not count against
+        /// a release.
+        excuses_lost_standbys,
     }
 }

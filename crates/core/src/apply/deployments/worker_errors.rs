@@ -23,7 +23,7 @@ impl ApplyContext<'_> {
         // Use the highest error rate of the old workers as the baseline. During a database failover, let new
         // workers raise the baseline too, so that the failover's errors are not blamed on the new release.
         // Nodes keep counting those errors for a while after the failover ends.
-        if !is_new || failover::affects(self.state, environment, self.state.clock) {
+        if !is_new || failover::affects_requests(self.state, environment, self.state.clock) {
             let deployment = self
                 .state
                 .deployments

@@ -283,7 +283,7 @@ impl ApplyContext<'_> {
 
     fn record_traffic(&mut self, node: NodeId, id: EnvironmentId, report: &TrafficStats) -> bool {
         let is_excused =
-            self.format.excuses_failovers() && failover::affects(self.state, id, self.state.clock);
+            self.format.excuses_failovers() && failover::affects_requests(self.state, id, self.state.clock);
         let results = [
             self.record_deployment_traffic(node, id, report),
             self.record_probation_traffic(node, id, report),

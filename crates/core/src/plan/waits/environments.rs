@@ -40,7 +40,7 @@ fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> 
     let cause = probation.cause.as_ref().map(|cause| cause.describe_with(&|node| state.node_name(node)));
     let problem = match (release.verdict, cause) {
         (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => {
-            let is_excused = failover::affects(state, environment.id, now);
+            let is_excused = failover::affects_requests(state, environment.id, now);
             let deadline = Some(probation.until).filter(|until| *until > now && !is_excused);
             let expiry = (deadline, "it passes if its instances and its requests are healthy");
             return Some(Wait { keep, ..wait(subject, format!("{id} to prove itself"), expiry, logs) });

@@ -1,6 +1,7 @@
-//! A release whose health check fails while commits wait for a lost standby.
+//! A release whose health checks or requests fail while commits wait for a lost standby.
 
-use crate::model::{DeploymentId, ObservedState, Phase, Spec};
+use crate::command::Observation;
+use crate::model::{DeploymentId, NodeId, ObservedState, Phase, ReleaseCounts, Spec, Traffic, TrafficStats};
 use crate::plan::tests::prepare::build_source;
 use crate::plan::tests::{Cluster, web_spec};
 
@@ -71,4 +72,41 @@ fn release_without_surge_is_rolled_back_at_once() {
     cluster.report_state(instance, ObservedState::Unready);
     cluster.plan();
     assert!(cluster.failure_cause().contains("health check"), "{:?}", cluster.phase());
+}
+
+/// Loses the synchronous standby, which another replaces at once. All requests then fail for `outage` seconds, and
+/// succeed afterwards. Returns how the watch period ends, and after how many seconds.
+fn watch_with_failing_requests(outage: u64) -> (Phase, u64) {
+    let (mut cluster, id, _) = watching(web_spec(3));
+    let (environment, release) =
+        (cluster.state.deployments[&id].environment, cluster.state.deployments[&id].to);
+    cluster.mark_node_lost(2);
+    cluster.plan();
+    cluster.lead(1, 3);
+    for second in 1..=180 {
+        cluster.now += 1_000;
+        let (requests, errors) = (20 * second, 20 * second.min(outage));
+        let stats = TrafficStats {
+            traffic: Traffic { requests, app_errors: errors, ..Traffic::default() },
+            releases: [(release, ReleaseCounts { requests, errors, ..ReleaseCounts::default() })].into(),
+        };
+        cluster.observe(NodeId(1), Observation::Traffic { environment, stats });
+        cluster.advance(0);
+        if cluster.phase() != Phase::Watching {
+            return (cluster.phase(), second);
+        }
+    }
+    panic!("the watch period has not ended");
+}
+
+#[test]
+fn release_stays_if_its_requests_fail_only_until_the_database_has_recovered() {
+    assert_eq!(watch_with_failing_requests(16).0, Phase::Succeeded);
+}
+
+#[test]
+fn release_is_rolled_back_within_half_a_minute_if_its_requests_keep_failing() {
+    let (phase, seconds) = watch_with_failing_requests(180);
+    assert!(matches!(phase, Phase::Reverting | Phase::RolledBack), "{phase:?}");
+    assert!((20..=30).contains(&seconds), "{seconds} s");
 }
