@@ -1,7 +1,10 @@
 //! A release whose health checks or requests fail while commits wait for a lost standby.
 
 use crate::command::Observation;
-use crate::model::{DeploymentId, NodeId, ObservedState, Phase, ReleaseCounts, Spec, Traffic, TrafficStats};
+use crate::model::{
+    BaselineTraffic, DeploymentId, NodeId, ObservedState, Phase, ReleaseCounts, ReleaseId, ReleaseVerdict,
+    Spec, Traffic, TrafficStats,
+};
 use crate::plan::tests::prepare::build_source;
 use crate::plan::tests::{Cluster, web_spec};
 
@@ -74,39 +77,43 @@ fn release_without_surge_is_rolled_back_at_once() {
     assert!(cluster.failure_cause().contains("health check"), "{:?}", cluster.phase());
 }
 
+fn traffic(release: ReleaseId, requests: u64, errors: u64) -> TrafficStats {
+    TrafficStats {
+        traffic: Traffic { requests, app_errors: errors, ..Traffic::default() },
+        releases: [(release, ReleaseCounts { requests, errors, ..ReleaseCounts::default() })].into(),
+    }
+}
+
 /// Loses the synchronous standby, which another replaces at once. All requests then fail for `outage` seconds, and
-/// succeed afterwards. Returns how the watch period ends, and after how many seconds.
-fn watch_with_failing_requests(outage: u64) -> (Phase, u64) {
+/// succeed afterwards. Returns the second in which the release is replaced, or its verdict after five minutes.
+fn serve_after_outage(outage: u64) -> Result<ReleaseVerdict, u64> {
     let (mut cluster, id, _) = watching(web_spec(3));
-    let (environment, release) =
-        (cluster.state.deployments[&id].environment, cluster.state.deployments[&id].to);
+    let deployment = &cluster.state.deployments[&id];
+    let (environment, release) = (deployment.environment, deployment.to);
+    let baseline = BaselineTraffic { duration: 300_000, stats: traffic(deployment.from.unwrap(), 1_000, 0) };
+    cluster.observe(NodeId(1), Observation::Baseline { deployment: id, baseline });
     cluster.mark_node_lost(2);
     cluster.plan();
     cluster.lead(1, 3);
-    for second in 1..=180 {
+    for second in 1..=300 {
         cluster.now += 1_000;
-        let (requests, errors) = (20 * second, 20 * second.min(outage));
-        let stats = TrafficStats {
-            traffic: Traffic { requests, app_errors: errors, ..Traffic::default() },
-            releases: [(release, ReleaseCounts { requests, errors, ..ReleaseCounts::default() })].into(),
-        };
+        let stats = traffic(release, 20 * second, 20 * second.min(outage));
         cluster.observe(NodeId(1), Observation::Traffic { environment, stats });
         cluster.advance(0);
-        if cluster.phase() != Phase::Watching {
-            return (cluster.phase(), second);
+        if !cluster.state.instances_in(environment).any(|i| i.release == release && i.is_serving()) {
+            return Err(second);
         }
     }
-    panic!("the watch period has not ended");
+    Ok(cluster.state.verdict(release))
 }
 
 #[test]
 fn release_stays_if_its_requests_fail_only_until_the_database_has_recovered() {
-    assert_eq!(watch_with_failing_requests(16).0, Phase::Succeeded);
+    assert_eq!(serve_after_outage(16), Ok(ReleaseVerdict::Good));
 }
 
 #[test]
 fn release_is_rolled_back_within_half_a_minute_if_its_requests_keep_failing() {
-    let (phase, seconds) = watch_with_failing_requests(180);
-    assert!(matches!(phase, Phase::Reverting | Phase::RolledBack), "{phase:?}");
-    assert!((20..=30).contains(&seconds), "{seconds} s");
+    let outcome = serve_after_outage(300);
+    assert!(matches!(outcome, Err(20..=30)), "{outcome:?}");
 }
