@@ -55,7 +55,7 @@ pub use volumes::{DataReport, TaskRequest, VolumeCommand};
 
 /// The newest log format that this binary supports. A node refuses any [`Entry`] in a newer format. See
 /// [`crate::version`].
-pub const LOG_FORMAT: u16 = crate::version::FORMAT_0_17;
+pub const LOG_FORMAT: u16 = crate::version::FORMAT_0_18;
 
 /// An entry in the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -77,13 +77,16 @@ pub const FORMAT_0_16: u16 = 21;
 /// The log format of version 0.17.
 pub const FORMAT_0_17: u16 = 22;
 
+/// The log format of version 0.18.
+pub const FORMAT_0_18: u16 = 23;
+
 /// The log formats of released versions. Neither their encoding nor the effect of their entries may change.
 pub const RELEASED_FORMATS: &[u16] =
     &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT, FORMAT_0_16, FORMAT_0_17];
 
 /// The newest log format of each program version, keyed by (major, minor). A test checks that the current
 /// version has a row.
-const FORMATS_BY_VERSION: [((u32, u32), u16); 17] = [
+const FORMATS_BY_VERSION: [((u32, u32), u16); 18] = [
     ((0, 1), FIRST_FORMAT),
     ((0, 2), LIFECYCLE_FORMAT),
     ((0, 3), RECOVERY_FORMAT),
@@ -101,6 +104,7 @@ const FORMATS_BY_VERSION: [((u32, u32), u16); 17] = [
     ((0, 15), DATABASES_FORMAT),
     ((0, 16), FORMAT_0_16),
     ((0, 17), FORMAT_0_17),
+    ((0, 18), FORMAT_0_18),
 ];
 
 /// Returns the newest log format that a program version supports. Unknown versions are assumed to support the
@@ -295,6 +299,7 @@ mod tests {
         assert_eq!(supported_by("0.7.0"), 12);
         assert_eq!(supported_by("0.15.0"), 20);
         assert_eq!(supported_by("0.16.0"), 21);
+        assert_eq!(supported_by("0.17.0"), 22);
         assert_eq!(supported_by("1.4.0"), LOG_FORMAT);
     }
 
