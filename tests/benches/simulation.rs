@@ -103,6 +103,7 @@ impl Simulation {
                 supersede: false,
                 upload_time: None,
                 no_rollback: false,
+                basis: None,
             });
             simulation.run_until_stable();
             if digest == 'a' {

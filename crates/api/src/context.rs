@@ -196,11 +196,16 @@ impl ApiContext {
 
     /// Proposes a command on behalf of the caller, using the caller's idempotency key.
     pub(crate) async fn propose(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
-        temps_core::limits::check(&self.ledger.state(), &command).map_err(Status::invalid_argument)?;
-        let proposal = Proposal { key: caller.ledger_idempotency_key(), actor: caller.actor(), command };
-        let receipt = self.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
+        let receipt = self.write(caller, command).await?;
         receipt.result().map_err(|e| rejection_status(&e))?;
         Ok(receipt)
+    }
+
+    /// Like [`ApiContext::propose`], but also returns the receipt of a rejected command.
+    pub(crate) async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
+        temps_core::limits::check(&self.ledger.state(), &command).map_err(Status::invalid_argument)?;
+        let proposal = Proposal { key: caller.ledger_idempotency_key(), actor: caller.actor(), command };
+        self.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))
     }
 
     /// Proposes a command that does not create a resource. Returns `true` if the command changed nothing.

@@ -15,7 +15,7 @@ use crate::context::{ApiContext, with_stale_header};
 use crate::deltas;
 use crate::handlers::access::{audit, users};
 use crate::handlers::backups::backup_destinations;
-use crate::handlers::deployments::{build_log, bundles, commands, explain, images, watch};
+use crate::handlers::deployments::{build_log, bundles, commands, explain, images, releasing, watch};
 use crate::handlers::monitoring::{doctor, history, logs, metrics, notifications, usage};
 use crate::handlers::nodes::{addresses, cluster};
 use crate::handlers::projects::{
@@ -153,9 +153,14 @@ operations! {
     get_bundle_base: GetBundleBaseRequest => BundleBase, Deployer, |r| Project(&r.project), "deploying", deltas::upload::get_bundle_base;
     put_bundle_delta: [BundleDeltaChunk] => PutBundleResponse, Deployer, |_| Anywhere, "deploying", deltas::upload::put_bundle_delta;
     resolve_image: ResolveImageRequest => ResolveImageResponse, Deployer, |_| Anywhere, "deploying", images::resolve_image;
-    deploy: DeployRequest => Accepted, Deployer, |r| Project(&r.project), "deploying", deployments::deploy;
-    rollback: RollbackRequest => Accepted, Deployer, |r| Project(&r.project), "rolling back", deployments::rollback;
-    redeploy: RedeployRequest => Accepted, Deployer, |r| Deployment(r.deployment), "redeploying", settings::redeploy;
+    deploy: DeployRequest => Accepted, Deployer, |r| Project(&r.project), "deploying", releasing::deploy;
+    rollback: RollbackRequest => Accepted, Deployer, |r| Project(&r.project), "rolling back", releasing::rollback;
+    redeploy: RedeployRequest => Accepted, Deployer, |r| Deployment(r.deployment), "redeploying", releasing::redeploy;
+    restart: RestartRequest => Accepted, Deployer, |r| Project(&r.project), "restarting", releasing::restart;
+    compare_deploy: DeployRequest => Comparison, Deployer, |r| Project(&r.project), "deploying", releasing::compare_deploy;
+    compare_rollback: RollbackRequest => Comparison, Deployer, |r| Project(&r.project), "rolling back", releasing::compare_rollback;
+    compare_redeploy: RedeployRequest => Comparison, Deployer, |r| Deployment(r.deployment), "redeploying", releasing::compare_redeploy;
+    compare_restart: RestartRequest => Comparison, Deployer, |r| Project(&r.project), "restarting", releasing::compare_restart;
     cancel: CancelRequest => Accepted, Deployer, |r| Deployment(r.deployment), "cancelling", deployments::cancel;
     pause: PauseRequest => Accepted, Deployer, |r| Deployment(r.deployment), "pausing", deployments::pause;
     resume: ResumeRequest => Accepted, Deployer, |r| Deployment(r.deployment), "resuming", deployments::resume;

@@ -22,7 +22,7 @@ pub(crate) fn rejection_status(rejection: &Rejection) -> Status {
         Rejection::Invalid { .. } => Status::invalid_argument(text),
         Rejection::Conflict { .. } => Status::already_exists(text),
         Rejection::Denied { .. } => Status::permission_denied(text),
-        // Only the planner's commands can be stale, and the planner does not use this API.
+        // Whoever proposes a command that can be stale also repeats it.
         Rejection::Stale { .. } => Status::internal(text),
     }
 }

@@ -137,10 +137,13 @@ impl<'a> ViewBuilder<'a> {
         let mut deployments = self.state.deployments_of(e.id);
         let last_finished_deployment =
             deployments.find(|d| d.phase.is_terminal() && d.phase != Phase::Superseded);
+        let serving = self.state.serving_release(e);
         proto::EnvironmentStatus {
             project,
             environment,
-            release: self.state.serving_release(e).map(|release| release.0),
+            release: serving.map(|release| release.0),
+            commit: self.state.release(serving).and_then(|r| r.spec.commit.as_ref()).map(commit_to_proto),
+            private: release.is_some_and(|r| r.spec.routes.is_private()),
             live: current_deployment.map(|d| self.deployment(d)),
             hosts: release
                 .map(|r| temps_core::routing::routes::hosts(self.state, e, &r.spec))
@@ -218,6 +221,7 @@ pub(crate) fn commit_to_proto(commit: &Commit) -> proto::Commit {
         author: commit.author.clone(),
         reference: commit.reference.clone(),
         changed: commit.dirty,
+        time: commit.time,
     }
 }
 

@@ -75,6 +75,8 @@ pub(crate) fn environment(e: &EnvironmentStatus) -> Value {
         "live_deployment": e.live.as_ref().map(deployment),
         "last_deployment": e.last.as_ref().map(deployment),
         "hosts": e.hosts,
+        "private": e.private,
+        "commit": e.commit.as_ref().map(temps_deploy::json::commit),
         "standing": text_or_null(&e.standing),
         "pause": e.pause,
         "waiting": waits::to_json(&e.waiting),

@@ -5,6 +5,7 @@ mod action;
 mod addresses;
 mod authority;
 mod backups;
+mod basis;
 mod certificates;
 mod databases;
 mod jobs;
@@ -36,6 +37,7 @@ pub use action::Action;
 pub use addresses::AddressCommand;
 pub use authority::CaRotation;
 pub use backups::{BackupCommand, ImageReport};
+pub use basis::Basis;
 pub use certificates::AcmeUpdate;
 pub use databases::{DatabaseChanges, DatabaseRequest, DatabaseStep, NewDatabase, NewLink, StoreWrite};
 pub use jobs::{JobCommand, JobOperation};
@@ -149,6 +151,8 @@ pub enum Command {
         /// Whether automatic rollback is turned off, so that the release stays even if its requests fail.
         #[serde(default, skip_serializing_if = "crate::model::is_default")]
         no_rollback: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Rolls an environment back to the release of a successful deployment.
     Rollback {
@@ -156,16 +160,20 @@ pub enum Command {
         environment: String,
         /// The deployment to roll back to. Defaults to the last successful deployment of a different release.
         to: Option<DeploymentId>,
-        /// Whether to keep or restore secrets that have changed since the target ran. `None` uses the
-        /// environment's default.
+        /// Whether to keep or restore secrets that have changed since the target ran. `None` keeps
+        /// those whose deployment has succeeded.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         secrets: Option<RotatedSecrets>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Deploys the source of an earlier deployment as a new release, with the current variables and settings.
     Redeploy {
         deployment: DeploymentId,
         #[serde(default, skip_serializing_if = "crate::model::is_default")]
         no_rollback: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Cancels a deployment. A queued one ends immediately; a running one is rolled back.
     Cancel {
@@ -319,4 +327,27 @@ pub enum Command {
     /// Records the leader's progress on notifications.
     Notify(NotifyCommand),
     Problems(ProblemCommand),
+    /// Like `Redeploy`, but repeats the environment's [newest accepted release](crate::releasing::accepted_release).
+    Restart {
+        project: String,
+        environment: String,
+        no_rollback: bool,
+        basis: Option<Basis>,
+    },
+}
+
+#[cfg(test)]
+impl Command {
+    pub(crate) fn deploy_shop(source: &Source, spec: &Spec) -> Self {
+        Self::Deploy {
+            project: "shop".to_owned(),
+            environment: "production".to_owned(),
+            source: source.clone(),
+            spec: spec.clone(),
+            supersede: false,
+            upload_time: None,
+            no_rollback: false,
+            basis: None,
+        }
+    }
 }

@@ -35,6 +35,7 @@ pub mod previews;
 pub mod problems;
 pub mod pushed_refs;
 pub mod recovery;
+pub mod releasing;
 pub mod rollout;
 pub mod routing;
 mod sort;

@@ -4,6 +4,7 @@ pub(crate) mod analysis;
 pub mod caveats;
 pub(crate) mod command_harm;
 pub mod dry_run;
+pub mod kept;
 pub mod metrics;
 pub mod promotion;
 pub(crate) mod ranking;

@@ -176,6 +176,12 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     {
         required_format = required_format.max(FORMAT_0_17);
     }
+    // With an older log format, the deployment that is being watched would count as a success.
+    if let Command::Lifecycle(Lifecycle::Stop { project, environment }) = command
+        && state.environment(project, environment).is_some_and(|e| state.watched_deployment(e.id).is_some())
+    {
+        required_format = required_format.max(FORMAT_0_18);
+    }
     let desired_format = required_format.max(preferred_format(state, command));
     if desired_format <= active_format {
         return Ok(active_format);

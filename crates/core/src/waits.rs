@@ -4,10 +4,8 @@
 //! The planner produces the waits while it plans, so they always agree with its decisions.
 
 use crate::model::{
-    ClusterState, Deployment, DeploymentId, Environment, EnvironmentId, InstanceId, Millis, NodeId,
-    RotatedSecrets, WaitSubject,
+    ClusterState, Deployment, DeploymentId, EnvironmentId, InstanceId, Millis, NodeId, WaitSubject,
 };
-use crate::rollout::rollback_target::rotated_names;
 use crate::text;
 
 pub use crate::plan::waits::{of_environment, of_nodes};
@@ -106,12 +104,7 @@ impl WayOut {
             Self::Promote(id) => format!("temps deployments promote {}", id.0),
             Self::Resume(id) => format!("temps deployments resume {}", id.0),
             Self::RollBackTo(id, target) => {
-                let restores = |e: &Environment| e.rotated_secrets() == RotatedSecrets::Restore;
-                let needs_flag = state.format().keeps_rotated_secrets()
-                    && state.environments.get(id).is_some_and(restores)
-                    && state.deployments.get(target).is_some_and(|d| !rotated_names(state, d).is_empty());
-                let flag = if needs_flag { " --keep-secrets" } else { "" };
-                format!("temps deployments rollback {} --to {}{flag}", flags(id), target.0)
+                format!("temps deployments rollback {} --to {}", flags(id), target.0)
             }
             Self::Uncordon(node) => format!("temps nodes uncordon {}", state.node_name(*node)),
             Self::CancelJob(id, job) => format!("temps jobs cancel {job} {}", flags(id)),

@@ -4,7 +4,7 @@ use temps_wire::client::{Client, ClientError};
 use temps_wire::proto::ListProjectsRequest;
 
 use crate::exit::Failure;
-use crate::job::{DeployJob, PRODUCTION};
+use crate::job::DeployJob;
 use crate::screen::{ConfirmMode, Screen, escape};
 use temps_project::file::closest_match;
 
@@ -12,15 +12,14 @@ use temps_project::file::closest_match;
 /// extension.
 const MISSPELLED_FILE_NAMES: [&str; 4] = ["temps.toml.txt", "Temps.toml", "temps.tml", ".temps.toml"];
 
-/// Warns if the target project may be wrong, and asks for confirmation before deploying to production.
-pub(crate) async fn confirm(
+/// Warns if the target project may be wrong.
+pub(crate) async fn check_target(
     screen: &mut Screen,
     client: &Client,
     job: &DeployJob,
     confirm_mode: ConfirmMode,
 ) -> Result<(), Failure> {
-    let is_production = job.environment == PRODUCTION;
-    if is_production && confirm_mode == ConfirmMode::Prompt && !screen.options.is_tty.stdin {
+    if confirm_mode == ConfirmMode::Prompt && !screen.options.is_tty.stdin {
         // There is no terminal to prompt on, so fail before contacting the cluster.
         return screen.confirm(&confirmation_prompt(job), confirm_mode);
     }
@@ -33,10 +32,10 @@ pub(crate) async fn confirm(
             .map_or(String::new(), |name| format!("; a similar project exists: {}", escape(name)));
         screen.note(&format!("This deployment creates project {}{hint}", job.project));
     }
-    if is_production { screen.confirm(&confirmation_prompt(job), confirm_mode) } else { Ok(()) }
+    Ok(())
 }
 
-fn confirmation_prompt(job: &DeployJob) -> String {
+pub(crate) fn confirmation_prompt(job: &DeployJob) -> String {
     let source = escape(&job.image.clone().unwrap_or_else(|| job.directory.path().display().to_string()));
     let name_note =
         conflicting_name(job).map(|name| format!(" (its temps.toml names project {})", escape(name)));

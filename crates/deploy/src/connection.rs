@@ -42,7 +42,7 @@ impl From<ClientError> for Failure {
             }
             ClientError::Forbidden { .. } => Failure::new(Code::Forbidden, message),
             ClientError::Conflict { .. } => Failure::new(Code::Conflict, message),
-            ClientError::NotFound { .. } | ClientError::Invalid { .. } | ClientError::Other { .. } => {
+            ClientError::NotFound { .. } | ClientError::Invalid { .. } | ClientError::Unsupported { .. } | ClientError::Other { .. } => {
                 Failure::other(message)
             }
         }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use temps_core::legacy_defaults::Target as DefaultsTarget;
-use temps_core::model::Source;
+use temps_core::model::{Origin, Source};
 use temps_project::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput};
 use temps_project::file::{self, FileError, ProjectFile};
 use temps_project::push::PreviewPolicy;
@@ -16,8 +16,7 @@ use crate::exit::Failure;
 use crate::legacy_defaults;
 use crate::screen::escape;
 
-/// The default environment.
-pub const PRODUCTION: &str = "production";
+pub use temps_project::file::PRODUCTION;
 
 /// The source, configuration and target of a deployment.
 #[derive(Debug)]
@@ -31,6 +30,8 @@ pub struct DeployJob {
     /// Path where `temps.toml` was expected. `None` if the file exists.
     pub(crate) missing_file_path: Option<PathBuf>,
     pub image: Option<String>,
+    /// The names of the harms that the person accepts.
+    pub accepted: Vec<String>,
     /// Whether to bypass cached layers and local copies of images.
     pub rebuild: bool,
     /// Whether a generated image omits `temps.toml`, so that changing its settings does not require a rebuild.
@@ -44,14 +45,18 @@ pub struct DeployJob {
 }
 
 impl DeployJob {
-    /// Creates a job for the directory of `temps.toml`. Call [`DeployJob::resolve`] before using it.
+    /// Creates a job for the directory of `temps.toml`. `origin` is what git knows about it. Call
+    /// [`DeployJob::resolve`] before using the job.
     pub fn new(
         directory: Directory,
         project: String,
         environment: String,
-        file: ProjectFile,
-        missing_file_path: Option<PathBuf>,
+        (mut file, missing_file_path): (ProjectFile, Option<PathBuf>),
+        origin: Origin,
     ) -> Self {
+        let origin =
+            Origin { has_file: missing_file_path.is_none(), project: file.project.clone(), ..origin };
+        file.spec.origin = Some(Box::new(origin));
         Self {
             application_directory: directory.clone(),
             directory,
@@ -60,6 +65,7 @@ impl DeployJob {
             file,
             missing_file_path,
             image: None,
+            accepted: Vec::new(),
             rebuild: false,
             omits_project_file: false,
             affinity_package: None,
@@ -137,9 +143,9 @@ impl DeployJob {
             environment: self.environment.clone(),
             source: codec::encode(source).into(),
             spec: codec::encode(&self.file.spec).into(),
-            supersede: false,
-            upload_ms: None,
-            no_rollback: false,
+            accept: self.accepted.clone(),
+            production_domains: self.file.production_domains.clone(),
+            ..DeployRequest::default()
         }
     }
 }

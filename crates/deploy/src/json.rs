@@ -1,7 +1,7 @@
 //! Converts deployments and their events to `--json` output. The field names are stable.
 
 use serde_json::{Value, json};
-use temps_wire::proto::{CoveredSetting, Deployment, DeploymentDetail, Event, Instance, LogLine};
+use temps_wire::proto::{Commit, CoveredSetting, Deployment, DeploymentDetail, Event, Instance, LogLine};
 use temps_wire::wording::failure::Failure;
 
 use crate::timeline::timestamp;
@@ -29,16 +29,17 @@ pub fn event(e: &Event) -> Value {
     })
 }
 
+pub fn commit(commit: &Commit) -> Value {
+    json!({
+        "hash": commit.hash,
+        "subject": commit.subject,
+        "author": commit.author,
+        "reference": text_or_null(&commit.reference),
+        "changed": commit.changed,
+    })
+}
+
 pub fn deployment(d: &Deployment) -> Value {
-    let commit = d.commit.as_ref().map(|commit| {
-        json!({
-            "hash": commit.hash,
-            "subject": commit.subject,
-            "author": commit.author,
-            "reference": text_or_null(&commit.reference),
-            "changed": commit.changed,
-        })
-    });
     json!({
         "deployment": d.number,
         "project": d.project,
@@ -76,7 +77,7 @@ pub fn deployment(d: &Deployment) -> Value {
         "waiting": waits::to_json(&d.waiting),
         "verdict": text_or_null(&d.verdict),
         "covered": setting_overrides(&d.covered),
-        "commit": commit,
+        "commit": d.commit.as_ref().map(commit),
     })
 }
 
@@ -107,6 +108,7 @@ pub fn deployment_detail(d: &DeploymentDetail, failure: Option<&Failure>) -> Val
     let mut value = deployment(&d.deployment.clone().unwrap_or_default());
     value["instances"] = d.instances.iter().map(instance).collect();
     value["events"] = d.events.iter().map(event).collect();
+    value["comparison"] = json!(d.comparison);
     value["check_urls"] = json!(d.check_urls);
     value["failure"] = json!(failure.map(|failure| json!({
         "response": failure.response.as_ref().map(|r| json!({ "heading": r.heading, "body": r.body })),

@@ -19,7 +19,7 @@ pub async fn fetch(client: &Client, target: Target<'_>) -> Result<GetDefaultsRes
         Ok(response) => Ok(response),
         // Nodes before 0.16 lack this API call, so infer the defaults from the nodes' versions. Treat an
         // empty version as 0.7, because 0.7 nodes hide their version from project-scoped tokens.
-        Err(ClientError::Other { .. }) => {
+        Err(ClientError::Unsupported { .. }) => {
             let nodes = fetch_nodes(client).await?;
             let legacy = nodes.iter().any(|node| {
                 node.version.is_empty() || !LogFormat::of_program(&node.version).is_newer_than_0_7()

@@ -18,6 +18,7 @@ pub mod outcome;
 pub mod port;
 pub mod previews;
 mod pushed;
+pub mod review;
 pub mod risks;
 pub mod runtimes;
 pub mod screen;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use temps_core::legacy_defaults::Target;
-use temps_core::model::{Commit, PREVIEW_ENVIRONMENT, Phase};
+use temps_core::model::{Commit, Origin, PREVIEW_ENVIRONMENT, Phase};
 use temps_project::Directory;
 use temps_project::push::DeployTarget;
 use temps_wire::client::{Api, Client, ClientError, new_idempotency_key};
@@ -14,6 +14,7 @@ use temps_wire::proto::{Accepted, ListDeploymentsRequest};
 use crate::exit::{Code, Failure, finish};
 use crate::job::{DeployJob, load_project_file};
 use crate::outcome::{WaitOptions, WaitUntil};
+use crate::review::AcceptBy;
 use crate::screen::{ConfirmMode, OutputOptions, Screen};
 use crate::{SubmitOptions, connection, follow, legacy_defaults, previews, submit, watch};
 
@@ -38,6 +39,10 @@ pub struct PushedCommit {
     pub target: DeployTarget,
     /// Commit metadata shown on the deployment.
     pub commit: Commit,
+    pub origin: Origin,
+    /// The names of the harms that the person accepts, and how to accept others.
+    pub accepted: Vec<String>,
+    pub accept_by: AcceptBy,
     /// Idempotency key: repeated submissions with the same key deploy only once.
     pub idempotency_key: Option<String>,
 }
@@ -167,6 +172,9 @@ impl Deployer {
             directory,
             target: DeployTarget { environment, preview },
             commit,
+            origin,
+            accepted,
+            accept_by,
             idempotency_key,
         } = push;
         let (mut file, missing_file_path) = load_project_file(
@@ -174,14 +182,15 @@ impl Deployer {
             if preview.is_some() { PREVIEW_ENVIRONMENT } else { &environment },
         )?;
         file.spec.commit = Some(commit);
-        let job = DeployJob::new(directory, project, environment.clone(), file, missing_file_path)
+        let job = DeployJob::new(directory, project, environment.clone(), (file, missing_file_path), origin)
             .resolve(preview)?;
         // Restore the environment name that the caller chose. `resolve` names a preview after its branch, but
         // another branch's preview may already have that name.
-        let mut job = DeployJob { environment, ..job };
+        let mut job = DeployJob { environment, accepted, ..job };
         let idempotency_key = &idempotency_key.unwrap_or_else(new_idempotency_key);
         let options = SubmitOptions {
             confirm_mode: ConfirmMode::AssumeYes,
+            accept_by,
             supersede: false,
             no_rollback: false,
             idempotency_key,

@@ -8,7 +8,6 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use temps_core::model::Source;
 use temps_core::text;
 use temps_project::DetectedProject;
 use temps_project::build_plan::BuildPlan;
@@ -26,8 +25,7 @@ pub(crate) async fn send(
     job: &DeployJob,
     build_plan: &BuildPlan,
     bundle: Bundle,
-) -> Result<Source, Failure> {
-    let source = build_plan.source(&bundle, &job.file.build);
+) -> Result<(), Failure> {
     let kind = match build_plan {
         BuildPlan::Bundle => "bundle",
         BuildPlan::Image { .. } => "source",
@@ -44,7 +42,7 @@ pub(crate) async fn send(
         let (label, nodes) = (initial.to_uppercase() + rest, escape(&nodes.join(", ")));
         screen.note(&format!("{label} sent ({size}), stored on {nodes}"));
     }
-    Ok(source)
+    Ok(())
 }
 
 /// Stops the packing thread when dropped.

@@ -2,21 +2,25 @@
 
 use std::time::{Duration, Instant};
 
-use temps_core::model::Source;
-use temps_wire::client::Client;
-use temps_wire::proto::{Accepted, DeployRequest};
+use temps_core::model::{Phase, Source};
+use temps_project::build_plan::BuildPlan;
+use temps_project::bundle::Bundle;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{Accepted, Database, DeployRequest};
 
 use crate::exit::{Code, Failure};
-use crate::job::DeployJob;
+use crate::job::{DeployJob, PRODUCTION};
 use crate::outcome::{self, WaitOptions, WaitUntil, report_no_change};
+use crate::review::{AcceptBy, Review};
 use crate::screen::{ConfirmMode, Screen};
 use crate::source::{image, pack, send};
-use crate::watch::wait_for_interrupt;
+use crate::watch::{self, wait_for_interrupt};
 use crate::{address, confirmation, databases, risks, runtimes, versions, warnings};
 
 #[derive(Clone, Copy, Debug)]
 pub struct SubmitOptions<'a> {
     pub confirm_mode: ConfirmMode,
+    pub accept_by: AcceptBy,
     /// Whether to cancel a deployment in progress instead of waiting for it.
     pub supersede: bool,
     /// Whether to disable the automatic rollback of a release that fails after going live.
@@ -26,30 +30,41 @@ pub struct SubmitOptions<'a> {
     pub database_timeout: Duration,
 }
 
-/// Uploads the source and returns once the cluster has accepted the deployment.
+/// Shows what the deployment changes, uploads the source, and returns once the cluster has accepted the deployment.
 pub async fn submit(
     screen: &mut Screen,
     client: &Client,
     job: &mut DeployJob,
     options: SubmitOptions<'_>,
 ) -> Result<Accepted, Failure> {
-    let SubmitOptions { confirm_mode, supersede, no_rollback, idempotency_key, database_timeout } = options;
-    // Fail early, before the slow packing and upload.
-    confirmation::confirm(screen, client, job, confirm_mode).await?;
-    let (source, upload_ms) = tokio::select! {
-        biased;
-        () = wait_for_interrupt() => return Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
-        prepared = prepare_source(screen, client, job, database_timeout) => prepared?,
+    let SubmitOptions { confirm_mode, accept_by, supersede, no_rollback, idempotency_key, database_timeout } =
+        options;
+    let confirm_mode = if job.environment == PRODUCTION { confirm_mode } else { ConfirmMode::AssumeYes };
+    confirmation::check_target(screen, client, job, confirm_mode).await?;
+    let prepare = async {
+        let prepared = prepare(screen, client, job).await?;
+        let comparison = client.send(&job.request(&prepared.source), Api::compare_deploy).await;
+        Ok((Review::show(screen, comparison, accept_by)?, prepared))
     };
-    let request = DeployRequest { supersede, no_rollback, upload_ms, ..job.request(&source) };
-    tokio::select! {
+    // A signal handler stays installed for good, so Ctrl-C would not end the prompt that follows.
+    let (review, prepared) = match confirm_mode {
+        ConfirmMode::Prompt => prepare.await?,
+        ConfirmMode::AssumeYes => until_interrupted(prepare).await?,
+    };
+    let seen = review.confirm(screen, &confirmation::confirmation_prompt(job), confirm_mode)?;
+    let request = DeployRequest { supersede, no_rollback, seen, ..job.request(&prepared.source) };
+    let upload_ms = until_interrupted(upload(screen, client, job, prepared, database_timeout)).await?;
+    let request = DeployRequest { upload_ms, ..request };
+    let accepted = tokio::select! {
         biased;
-        () = wait_for_interrupt() => Err(unknown_outcome_error()),
+        () = wait_for_interrupt() => return Err(unknown_outcome_error()),
         accepted = client.call_with_key(idempotency_key, |mut api| {
             let request = request.clone();
             async move { api.deploy(request).await }
-        }) => Ok(accepted?),
-    }
+        }) => accepted?,
+    };
+    review.finish(screen, &accepted);
+    Ok(accepted)
 }
 
 /// Follows the deployment, then prints the application's URLs.
@@ -60,7 +75,9 @@ pub async fn follow(
     accepted: &Accepted,
     options: WaitOptions,
 ) -> Result<Code, Failure> {
-    let code = if accepted.no_change {
+    // The release is not live yet if somebody else's request for it is still being rolled out.
+    let is_done = accepted.no_change && !is_being_rolled_out(client, accepted.deployment).await;
+    let code = if is_done {
         report_no_change(screen, accepted, &job.project, &job.environment)?
     } else {
         outcome::wait(screen, client, accepted, options, address::site(job)).await?
@@ -68,8 +85,7 @@ pub async fn follow(
     if code == Code::Success {
         let availability_text =
             if options.until == WaitUntil::Accepted { "will be available" } else { "is available" };
-        if accepted.no_change && risks::warn_if_stopped(screen, client, &job.project, &job.environment).await
-        {
+        if is_done && risks::warn_if_stopped(screen, client, &job.project, &job.environment).await {
             return Ok(code);
         }
         risks::warn_about_risks(screen, client, &job.project, &job.environment).await;
@@ -78,22 +94,32 @@ pub async fn follow(
     Ok(code)
 }
 
-/// Resolves the image or uploads the directory. Returns the source and, for a directory, the time taken in
-/// milliseconds, excluding the wait for databases.
-async fn prepare_source(
+async fn is_being_rolled_out(client: &Client, number: u64) -> bool {
+    let deployment = watch::get_deployment(client, number).await.ok().and_then(|detail| detail.deployment);
+    deployment.and_then(|d| d.phase()).is_some_and(|phase| phase < Phase::Watching)
+}
+
+/// A source that is known, but not yet uploaded.
+struct PreparedSource {
+    source: Source,
+    /// The packed directory, and the time that packing took.
+    packed: Option<(BuildPlan, Bundle, Duration)>,
+    databases: Vec<Database>,
+}
+
+/// Resolves the image or packs the directory.
+async fn prepare(
     screen: &mut Screen,
     client: &Client,
     job: &mut DeployJob,
-    database_timeout: Duration,
-) -> Result<(Source, Option<u64>), Failure> {
+) -> Result<PreparedSource, Failure> {
     let started_at = Instant::now();
     let list_databases = async { Ok::<_, Failure>(databases::list(client).await.unwrap_or_default()) };
-    let (source, upload_ms) = match &job.image {
+    let prepared = match &job.image {
         Some(reference) => {
             let source = image::resolve(screen, client, job, reference).await?;
             let ((), databases) = tokio::try_join!(job.apply_defaults(Some(client)), list_databases)?;
-            databases::wait_until_created(screen, client, job, databases, database_timeout).await;
-            (source, None)
+            PreparedSource { source, packed: None, databases }
         }
         None => {
             // Send these requests concurrently. If the cluster has lost its quorum, each request blocks while
@@ -102,19 +128,39 @@ async fn prepare_source(
                 tokio::try_join!(job.apply_defaults(Some(client)), runtimes::detect(client), list_databases)?;
             let build_plan = job.build_plan(runtimes)?;
             warnings::warn_before_build(screen, Some(client), job, &build_plan).await;
-            // Pack before waiting for databases, so that edits made during the wait are not deployed. Upload
-            // after the wait, because nodes delete bundles that stay unused.
             let bundle = pack(screen, job, &build_plan).await?;
-            let pack_time = started_at.elapsed();
-            databases::wait_until_created(screen, client, job, databases, database_timeout).await;
-            let resumed_at = Instant::now();
-            let source = send(screen, client, job, &build_plan, bundle).await?;
-            (source, u64::try_from((pack_time + resumed_at.elapsed()).as_millis()).ok())
+            let source = build_plan.source(&bundle, &job.file.build);
+            PreparedSource { source, packed: Some((build_plan, bundle, started_at.elapsed())), databases }
         }
     };
     warnings::warn_about_preview_priority(screen, &job.file.spec);
-    versions::require_for_release(screen, client, &source, &job.file.spec).await?;
-    Ok((source, upload_ms))
+    versions::require_for_release(screen, client, &prepared.source, &job.file.spec).await?;
+    Ok(prepared)
+}
+
+/// Waits for new databases, and uploads the packed directory, if there is one. Returns the time that packing and
+/// uploading took, in milliseconds.
+async fn upload(
+    screen: &mut Screen,
+    client: &Client,
+    job: &DeployJob,
+    PreparedSource { packed, databases, .. }: PreparedSource,
+    database_timeout: Duration,
+) -> Result<Option<u64>, Failure> {
+    // Upload after the wait, because nodes delete bundles that stay unused.
+    databases::wait_until_created(screen, client, job, databases, database_timeout).await;
+    let Some((build_plan, bundle, pack_time)) = packed else { return Ok(None) };
+    let started_at = Instant::now();
+    send(screen, client, job, &build_plan, bundle).await?;
+    Ok(u64::try_from((pack_time + started_at.elapsed()).as_millis()).ok())
+}
+
+async fn until_interrupted<T>(step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::select! {
+        biased;
+        () = wait_for_interrupt() => Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
+        result = step => result,
+    }
 }
 
 /// Returns the error to report if the user presses Ctrl-C after the deploy request is sent but before the

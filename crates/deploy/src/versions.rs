@@ -47,9 +47,10 @@ pub(crate) async fn require_for_release(
     source: &Source,
     spec: &Spec,
 ) -> Result<(), Failure> {
-    // Ignore `spec.commit` in this check. The field is only displayed, so a cluster that does not support it
-    // still deploys the same release.
-    let feature = version::newest_feature(source, &Spec { commit: None, ..spec.clone() });
+    // A cluster that ignores the commit, the origin or `public = true` still deploys the same release.
+    let mut spec = Spec { commit: None, origin: None, ..spec.clone() };
+    spec.routes.public.take_if(|is_public| *is_public);
+    let feature = version::newest_feature(source, &spec);
     require(screen, client, feature.format, feature.name).await
 }
 

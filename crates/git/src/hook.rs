@@ -17,8 +17,9 @@ use std::process::ExitCode;
 
 use nix::sys::resource::{Resource, setrlimit};
 use serde::Serialize;
-use temps_core::model::Commit;
+use temps_core::model::{Commit, Origin};
 use temps_core::previews::stored_branch;
+use temps_deploy::review::AcceptBy;
 use temps_deploy::{Code, Deployer, Failure, PushedCommit, WaitUntil, escape};
 use temps_project::file::{ProjectFile, PushRules};
 use temps_project::git;
@@ -61,6 +62,8 @@ struct Hook {
     /// The key from which each deployment's idempotency key is derived.
     idempotency_key: Option<String>,
     wait_until: WaitUntil,
+    /// The names of the harms that the push options accept.
+    accepted: Vec<String>,
     /// The environments of the deployments so far.
     environments: Vec<String>,
     /// The warnings about `temps.toml` that were already printed. A push of several refs prints each only
@@ -86,6 +89,7 @@ pub async fn run() -> ExitCode {
         ticket: None,
         idempotency_key: None,
         wait_until: WaitUntil::Accepted,
+        accepted: Vec::new(),
         environments: Vec::new(),
         warnings: BTreeSet::new(),
         reported_warnings: Vec::new(),
@@ -148,8 +152,19 @@ impl Hook {
         let export_dir = tempfile::tempdir_in(&self.request.workspace)?;
         let directory = tree.export(export_dir.path(), &self.request.directory)?;
         let idempotency_key = self.next_idempotency_key(&target.environment);
-        let submission =
-            self.deployer.submit(PushedCommit { project, directory, target, commit, idempotency_key }).await;
+        let origin = Origin {
+            directory: Some(git::sanitize(&self.request.directory)),
+            ..git::origin(Path::new("."), &commit.hash)
+        };
+        let accepted = [self.accepted.clone(), git::accepted_harms(Path::new("."), &commit.hash)].concat();
+        let accept_by = if self.request.fetched_commit.is_some() {
+            AcceptBy::CommitMessage
+        } else {
+            AcceptBy::PushOption
+        };
+        let push =
+            PushedCommit { project, directory, target, commit, origin, accepted, accept_by, idempotency_key };
+        let submission = self.deployer.submit(push).await;
         // Mark the failure as not retryable, because the cluster would reject the same commit again.
         let submission = submission.map_err(|failure| match failure.code {
             Code::Other => Failure { code: Code::Usage, ..failure },

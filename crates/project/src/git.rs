@@ -3,6 +3,7 @@
 
 mod external;
 mod flatten;
+mod history;
 mod object_format;
 mod stores;
 
@@ -13,6 +14,7 @@ use temps_core::model::Commit;
 
 pub use external::{ExternalContent, LfsFile, Submodule};
 pub use flatten::{Replacements, flatten};
+pub use history::{accepted_harms, origin};
 pub use object_format::ObjectFormat;
 pub use stores::ObjectStores;
 
@@ -61,12 +63,16 @@ pub(crate) fn tracks_as_link(directory: &Path, path: &Path) -> bool {
 #[must_use]
 pub fn find_commit(directory: &Path, name: &str) -> Option<Commit> {
     let output =
-        run(directory, &["log", "-1", "--no-show-signature", "--format=%H%x00%an%x00%s", name, "--"])?;
-    let [hash, author, subject] = output.trim_end().split('\0').collect::<Vec<_>>()[..] else { return None };
+        run(directory, &["log", "-1", "--no-show-signature", "--format=%H%x00%ct%x00%an%x00%s", name, "--"])?;
+    let [hash, time, author, subject] = output.trim_end().split('\0').collect::<Vec<_>>()[..] else {
+        return None;
+    };
     Some(Commit {
         hash: hash.to_owned(),
         subject: sanitize(subject),
         author: sanitize(author),
+        time: time.parse().ok(),
+        ancestors: history::ancestors(directory, hash),
         ..Commit::default()
     })
 }

@@ -230,6 +230,7 @@ impl Cluster {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         };
         match self.propose(command).await {
             Resource::Deployment(id) => id,

@@ -22,6 +22,7 @@ use super::error_page::PageError;
 use super::layout::Layout;
 use super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
 use super::phases::{PhaseProgress, phase_progress};
+use super::release::ReleaseForm;
 use super::rollout::{Progress, Rollout, TimelineEntry};
 use super::session::{PostedForm, Session};
 use super::tabs::Tabs;
@@ -318,15 +319,15 @@ pub(super) async fn handle_action(
     Path((deployment, action)): Path<(u64, String)>,
     form: PostedForm,
 ) -> PageResult {
-    let caller = form.session.caller;
+    let (caller, path) = (form.session.caller, format!("/deployments/{deployment}/{action}"));
     let response = match action.as_str() {
         "cancel" => Operations::cancel(&context, caller, CancelRequest { deployment }).await?,
         "pause" => Operations::pause(&context, caller, PauseRequest { deployment }).await?,
         "resume" => Operations::resume(&context, caller, ResumeRequest { deployment }).await?,
         "redeploy" => {
             let [rebuild, no_rollback] = ["rebuild", "no_rollback"].map(|name| form.fields.is_set(name));
-            Operations::redeploy(&context, caller, RedeployRequest { deployment, rebuild, no_rollback })
-                .await?
+            let request = RedeployRequest { deployment, rebuild, no_rollback, ..RedeployRequest::default() };
+            return ReleaseForm::Redeploy(request).handle(&context, caller, &path, &form.fields).await;
         }
         "promote" => {
             let all = form.fields.is_set("all");
@@ -341,8 +342,9 @@ pub(super) async fn handle_action(
                 environment: target.environment,
                 to: Some(deployment),
                 keep_secrets: form.fields.get("keep_secrets").parse().ok(),
+                ..RollbackRequest::default()
             };
-            Operations::rollback(&context, caller, request).await?
+            return ReleaseForm::Rollback(request).handle(&context, caller, &path, &form.fields).await;
         }
         other => return Err(PageError(Status::not_found(format!("unknown action {other:?}")))),
     };

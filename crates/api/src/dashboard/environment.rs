@@ -63,8 +63,6 @@ struct OverviewPage {
     latest_traffic: Option<(u64, u64)>,
     /// Nodes whose data is missing from the charts.
     missing_nodes: Vec<HistoryMissing>,
-    /// The deployment whose source can be redeployed.
-    source_deployment: Option<u64>,
     assets: ListAssetsResponse,
     now: u64,
 }
@@ -227,7 +225,6 @@ pub(super) async fn overview_page(
     let now = temps_ledger::wall_clock();
     let mut deployments = Vec::new();
     let mut history = GetHistoryResponse::default();
-    let mut source_deployment = None;
     let project_and_env = || (project.clone(), environment.clone());
     if exists {
         let (project, environment) = project_and_env();
@@ -251,9 +248,6 @@ pub(super) async fn overview_page(
             ..GetHistoryRequest::default()
         };
         history = Operations::get_history(context, caller(), request).await?;
-        let (project, environment) = project_and_env();
-        let request = GetSettingsRequest { project, environment };
-        source_deployment = Operations::get_settings(context, caller(), request).await?.deployment;
     }
     let mut usage = UsageHistory::default();
     let mut assets = ListAssetsResponse::default();
@@ -297,7 +291,6 @@ pub(super) async fn overview_page(
         total_traffic,
         latest_traffic,
         missing_nodes,
-        source_deployment,
         assets,
         now,
     })

@@ -2,21 +2,20 @@
 
 use askama::Template;
 use axum::extract::State;
-use temps_core::model::{ProcessSpec, Role, Spec};
+use temps_core::model::Role;
+use temps_project::file::ProjectFile;
 use temps_wire::codec;
 use temps_wire::proto::{DeployRequest, ResolveImageRequest};
 use tonic::Status;
 
-use super::deployments::redirect_to_deployment;
 use super::layout::Layout;
+use super::release::ReleaseForm;
 use super::session::{PostedForm, Session};
 use super::{PageResult, render};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::deployments::images;
-use crate::http::deploy::current_release;
 use crate::operations::Operations;
-use crate::result::ApiResult;
 
 #[derive(Template)]
 #[template(path = "deploy.html")]
@@ -44,34 +43,18 @@ pub(super) async fn deploy(State(context): State<ApiContext>, form: PostedForm) 
     let request = ResolveImageRequest { reference: reference.clone() };
     let source =
         images::image_source(reference, Operations::resolve_image(&context, caller.clone(), request).await?);
+    // As with `temps deploy --image` in a directory without temps.toml, only a new environment gets these settings.
+    let mut defaults = ProjectFile::default();
+    defaults.apply_overload_defaults();
+    defaults.spec.origin = Some(Box::default());
     let request = DeployRequest {
         source: codec::encode(&source).into(),
-        spec: codec::encode(&build_spec(&context, &project, &environment, port)?).into(),
+        spec: codec::encode(&defaults.spec).into(),
         project,
         environment,
+        port,
         supersede: fields.is_set("supersede"),
-        upload_ms: None,
-        no_rollback: false,
+        ..DeployRequest::default()
     };
-    let response = Operations::deploy(&context, caller, request).await?;
-    redirect_to_deployment(&response)
-}
-
-fn build_spec(context: &ApiContext, project: &str, environment: &str, port: Option<u16>) -> ApiResult<Spec> {
-    let mut spec = match current_release(context, project, environment) {
-        Some(release) => release.file_spec(),
-        None => {
-            let web_process = ProcessSpec { http: true, instances: 1, ..ProcessSpec::default() };
-            Spec { processes: [("web".to_owned(), web_process)].into(), ..Spec::default() }
-        }
-    };
-    if let Some(port) = port {
-        let web_process = spec.processes.values_mut().find(|process| process.http);
-        web_process
-            .ok_or_else(|| {
-                Status::invalid_argument("cannot set a port: the environment has no HTTP process")
-            })?
-            .port = Some(port);
-    }
-    Ok(spec)
+    ReleaseForm::Deploy(Box::new(request)).handle(&context, caller, "/deployments", &fields).await
 }

@@ -31,6 +31,7 @@ mod phases;
 mod plot;
 mod problems;
 mod projects;
+mod release;
 mod rollout;
 mod second_factor;
 pub(crate) mod session;

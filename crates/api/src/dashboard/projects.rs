@@ -6,15 +6,16 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect};
 use temps_wire::proto::{
     CreateProjectRequest, Maintenance, NewSecret, PurgeAssetsRequest, RemoveEnvironmentRequest,
-    ResetScaleRequest, RollbackRequest, ScaleRequest, SetMaintenanceRequest, SetSecretsRequest,
-    SetSettingsRequest, SetVariablesRequest, StartEnvironmentRequest, StopEnvironmentRequest,
+    ResetScaleRequest, RestartRequest, RollbackRequest, ScaleRequest, SetMaintenanceRequest,
+    SetSecretsRequest, SetSettingsRequest, SetVariablesRequest, StartEnvironmentRequest,
+    StopEnvironmentRequest,
 };
 use tonic::Status;
 
-use super::deployments::redirect_to_deployment;
 use super::environment::reveal_values;
 use super::form::FormFields;
 use super::outcome::{OUTCOME_PURGED, OUTCOME_UNCHANGED, redirect_with_outcome};
+use super::release::ReleaseForm;
 use super::session::PostedForm;
 use super::{PageResult, command};
 use crate::auth::caller::Caller;
@@ -39,9 +40,14 @@ pub(super) async fn handle_action(
 ) -> PageResult {
     let path = format!("/projects/{project}/{environment}");
     let PostedForm { session, fields } = form;
-    if action == "rollback" {
-        let request = RollbackRequest { project, environment, to: None, keep_secrets: None };
-        return redirect_to_deployment(&Operations::rollback(&context, session.caller, request).await?);
+    if action == "rollback" || action == "restart" {
+        let form = match action.as_str() {
+            "rollback" => {
+                ReleaseForm::Rollback(RollbackRequest { project, environment, ..RollbackRequest::default() })
+            }
+            _ => ReleaseForm::Restart(RestartRequest { project, environment, ..RestartRequest::default() }),
+        };
+        return form.handle(&context, session.caller, &format!("{path}/{action}"), &fields).await;
     }
     if action == "remove" {
         let request = RemoveEnvironmentRequest { project, environment };
@@ -94,8 +100,9 @@ async fn apply_change(
                 return Ok(true);
             }
             let instances = instances.into_iter().collect();
-            Operations::scale(context, caller, ScaleRequest { project, environment, instances }).await?;
-            Ok(false)
+            Ok(Operations::scale(context, caller, ScaleRequest { project, environment, instances })
+                .await?
+                .no_change)
         }
         "variables" => {
             let name = fields.get("name").to_owned();
@@ -106,8 +113,7 @@ async fn apply_change(
                 // Browsers submit line endings as CRLF.
                 request.set.insert(name, fields.raw("value").replace("\r\n", "\n"));
             }
-            Operations::set_variables(context, caller, request).await?;
-            Ok(false)
+            Ok(Operations::set_variables(context, caller, request).await?.no_change)
         }
         "secrets" => {
             let name = fields.get("name").to_owned();

@@ -3,36 +3,37 @@
 pub(crate) mod build_log;
 pub(crate) mod bundles;
 pub(crate) mod commands;
+pub(crate) mod comparison;
 pub(crate) mod explain;
 pub(crate) mod images;
+mod rebuild;
+pub(crate) mod releasing;
 pub(crate) mod watch;
 
 use std::cmp::Reverse;
 
 use temps_core::command::{Command, Outcome};
-use temps_core::databases::routing::find_unlinked;
-use temps_core::model::{ClusterState, Deployment, DeploymentId, EventGroup, Instance, RotatedSecrets};
+use temps_core::model::{
+    ClusterState, Deployment, DeploymentId, EnvironmentStatus, EventGroup, Instance, RotatedSecrets,
+};
+use temps_core::releasing::Comparison;
 use temps_core::rollout::rollback_target;
 use temps_core::routing::routes::health_host;
 use temps_wire::proto::{
-    Accepted, CancelRequest, DeployRequest, DeploymentDetail, GetDeploymentRequest, ListDeploymentsRequest,
-    ListDeploymentsResponse, PauseRequest, PromoteRequest, ResumeRequest, RollbackRequest,
+    Accepted, CancelRequest, DeploymentDetail, GetDeploymentRequest, ListDeploymentsRequest,
+    ListDeploymentsResponse, PauseRequest, PromoteRequest, ResumeRequest,
 };
 use tonic::Status;
 
 use super::projects::environments::select_environments;
-use super::projects::{repositories, settings};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::result::ApiResult;
-use crate::views::{self, ViewBuilder, accepted_response};
-use crate::{limits, validate};
+use crate::views::{self, ViewBuilder};
 
 /// Default and maximum number of deployments per response.
 const DEFAULT_LIMIT: u32 = 20;
 const MAX_LIMIT: u32 = 500;
-/// Upper bound for the upload time that a client reports.
-const MAX_UPLOAD_MS: u64 = 24 * 60 * 60 * 1_000;
 
 pub(crate) async fn list_deployments(
     context: &ApiContext,
@@ -83,7 +84,7 @@ pub(crate) async fn get_deployment(
             .filter(|e| state.is_rollback_target(e, deployment))
             .map(|_| rollback_target::rotated_names(&state, deployment))
             .unwrap_or_default(),
-        keeps_secrets: environment.is_some_and(|e| e.rotated_secrets() == RotatedSecrets::Keep),
+        keeps_secrets: environment.is_some_and(|e| state.rotated_secrets(e) == RotatedSecrets::Keep),
         check_urls: state
             .instances_created_by(id)
             .filter_map(|i| Some((i.id.to_string(), check_url(&state, i)?)))
@@ -91,6 +92,15 @@ pub(crate) async fn get_deployment(
         can_run: artifact
             .is_some_and(|a| state.up_nodes().any(|node| node.artifacts.contains(a.digest.as_str()))),
         can_retry: is_newest && environment.is_some_and(|e| state.live_release(e).is_none()),
+        comparison: Comparison::of_deployment(&state, deployment).zip(environment).map(
+            |(found, environment)| {
+                let project = state.project_of(id).unwrap_or_default();
+                comparison::to_proto(&found, (project, &environment.name), &caller)
+            },
+        ),
+        release_to_start: environment
+            .filter(|e| is_newest && e.status == EnvironmentStatus::Stopped)
+            .and_then(|e| Some(e.current?.0)),
     })
 }
 
@@ -105,113 +115,6 @@ fn check_url(state: &ClusterState, instance: &Instance) -> Option<String> {
         None => health_host(state, state.projects.get(&environment.project)?, environment, spec),
     };
     Some(format!("http://{host}{}", spec.health.path.split('?').next()?))
-}
-
-pub(crate) async fn deploy(
-    context: &ApiContext,
-    caller: Caller,
-    request: DeployRequest,
-) -> ApiResult<Accepted> {
-    limits::check_environment(&request.project, &request.environment)?;
-    repositories::check_not_stopped(context, &caller, &request.project, &request.environment)?;
-    let source = validate::decode_source(&request.source)?;
-    let mut spec = validate::decode_spec(&request.spec)?;
-    if !context.ledger.state().format().records_commits() {
-        // Older nodes would reject the `commit` field. It is only used for display, so it can be dropped.
-        spec.commit = None;
-    }
-    if let Some(uploaded_artifact) = source.uploaded_artifact()
-        && !bundles::is_available(context, &caller, &uploaded_artifact.digest).await
-    {
-        return Err(Status::not_found(format!(
-            "no reachable node stores bundle {}; upload the bundle again",
-            uploaded_artifact.digest
-        )));
-    }
-    validate::check_image_node(context, &source).await?;
-    images::authorize_image(context, &caller, &source, &spec).await?;
-    // The upload time is only displayed, so it must not require a newer log format.
-    let records_timings = context.ledger.state().format().records_timings();
-    let upload_time = request.upload_ms.filter(|_| records_timings).map(|ms| ms.min(MAX_UPLOAD_MS));
-    let command = Command::Deploy {
-        project: request.project,
-        environment: request.environment,
-        source,
-        spec,
-        supersede: request.supersede,
-        upload_time,
-        no_rollback: request.no_rollback,
-    };
-    Ok(settings::add_overrides(context, accepted_response(&context.propose(&caller, command).await?)?).await)
-}
-
-pub(crate) async fn rollback(
-    context: &ApiContext,
-    caller: Caller,
-    request: RollbackRequest,
-) -> ApiResult<Accepted> {
-    limits::check_environment(&request.project, &request.environment)?;
-    let secrets =
-        request.keep_secrets.map(|keep| if keep { RotatedSecrets::Keep } else { RotatedSecrets::Restore });
-    let target = match request.to {
-        Some(target) => Some(DeploymentId(target)),
-        None => default_rollback_target(&*context.read_fresh().await?, &request, secrets)?,
-    };
-    check_database_links(&context.ledger.state(), &request, target)?;
-    let command =
-        Command::Rollback { project: request.project, environment: request.environment, to: target, secrets };
-    accepted_response(&context.propose(&caller, command).await?)
-}
-
-/// Refuses a rollback to a release that can no longer reach its database, which its health check may not notice.
-fn check_database_links(
-    state: &ClusterState,
-    request: &RollbackRequest,
-    target: Option<DeploymentId>,
-) -> ApiResult<()> {
-    let Some(env) = state.environment(&request.project, &request.environment) else { return Ok(()) };
-    let release =
-        target.map_or(env.current, |id| state.deployments_of(env.id).find(|d| d.id == id).map(|d| d.to));
-    match state.release(release).and_then(|release| find_unlinked(state, env, &release.variables)) {
-        Some(database) => Err(Status::invalid_argument(format!(
-            "the release to roll back to has the URL of the database {0}, which is no longer linked. Deploy its source again, \
-             or first use `temps databases link {0}`",
-            database.name
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the default rollback target: the deployment before the current one. `None` leaves the decision to
-/// the state machine, which then either rolls back an unfinished deployment or reports that there is no
-/// target.
-fn default_rollback_target(
-    state: &ClusterState,
-    RollbackRequest { project, environment, .. }: &RollbackRequest,
-    secrets: Option<RotatedSecrets>,
-) -> ApiResult<Option<DeploymentId>> {
-    let Some(env) = state.environment(project, environment) else { return Ok(None) };
-    if !rollback_target::goes_further_back(state, env) {
-        return Ok(None);
-    }
-    let older_with = |secrets| rollback_target::next_older_target_with(state, env, secrets);
-    let older_target = older_with(secrets.unwrap_or(env.rotated_secrets()));
-    if older_target.is_none() && older_with(RotatedSecrets::Restore).is_some() {
-        return Err(Status::invalid_argument(format!(
-            "the earlier releases of {project} {environment} differ only in secrets that have been rotated, which a rollback keeps. \
-             To restore their earlier values, run: temps deployments rollback -p {project} -e {environment} --restore-secrets"
-        )));
-    }
-    // Report "already runs the oldest retained release" only if no deployment is active. An active deployment
-    // may be a rollback that is still in its watch period, and so already does what this request asks for.
-    match state.rollback_targets(env).next().filter(|_| state.active_deployment(env.id).is_none()) {
-        Some(newer_target) if older_target.is_none() => Err(Status::invalid_argument(format!(
-            "{project} {environment} already runs the oldest retained release. Deployment {newer_target} has a newer release; to return to it, run: \
-             temps deployments rollback -p {project} -e {environment} --to {}",
-            newer_target.0
-        ))),
-        _ => Ok(older_target),
-    }
 }
 
 pub(crate) async fn cancel(

@@ -1,7 +1,6 @@
 //! HTTP endpoints that deploy an image or a stored bundle, or redeploy the current release.
 //!
-//! If the request has no settings, the current release's settings are reused. A CI job therefore only needs
-//! to send the image name.
+//! What the request leaves out stays as it is. A CI job therefore only needs to send the image name.
 
 use axum::Router;
 use axum::extract::{RawPathParams, Request, State};
@@ -9,11 +8,11 @@ use axum::response::Response;
 use axum::routing::post;
 use http::request::Parts;
 use serde::{Deserialize, Serialize};
-use temps_core::model::{Artifact, Release, Role, Source, Spec};
+use temps_core::model::{Artifact, Role, Source, Spec};
 use temps_wire::codec;
 use temps_wire::proto::temps_server::Temps;
-use temps_wire::proto::{Accepted, DeployRequest, DeploymentPreview, ResolveImageRequest, StatusRequest};
-use tonic::{Code, Status};
+use temps_wire::proto::{Accepted, Commit, DeployRequest, DeploymentPreview, ResolveImageRequest};
+use tonic::Status;
 
 use super::openapi::{ApiDoc, ParamSource};
 use super::problem::HttpError;
@@ -22,7 +21,6 @@ use crate::auth::authenticate::Credentials;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::deployments::images;
-use crate::operations::Operations;
 use crate::result::ApiResult;
 
 const DEPLOY_PATH: &str = "/projects/{project}/environments/{environment}/deployments";
@@ -45,6 +43,12 @@ struct DeployBody {
     supersede: bool,
     /// Keep the release once it is live, even if it fails.
     no_rollback: bool,
+    /// The commit that the image or bundle was made from. With its `time`, an older commit is refused.
+    commit: Option<Commit>,
+    /// The names of the harms to accept, such as `no-password`.
+    accept: Vec<String>,
+    /// `newest_deployment` of the comparison that was confirmed. The request is refused if that has changed.
+    seen: Option<u64>,
 }
 
 /// A reference to an uploaded bundle.
@@ -106,59 +110,43 @@ async fn to_grpc_request(
     extract::grpc_request(&head, message)
 }
 
-/// Builds the gRPC deploy request. The current release provides the defaults.
+/// Builds the gRPC request. What the body leaves out stays empty in it.
 async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) -> ApiResult<DeployRequest> {
+    // Authorize before an image is pulled.
     let credentials = Credentials::from_request(&extract::grpc_request(head, ())?)?;
     let caller = context.authenticate(credentials, Role::Deployer).await?;
     context.authorize(&caller, Role::Deployer, Scope::Project(&body.project), "deploying")?;
-    let status_request =
-        StatusRequest { project: body.project.clone(), environment: body.environment.clone() };
-    let running_release = match Operations::status(context, caller, status_request).await {
-        Ok(_) => current_release(context, &body.project, &body.environment),
-        Err(status) if status.code() == Code::NotFound => None,
-        Err(status) => return Err(status),
-    };
     let source = match (body.image, body.bundle) {
         (Some(_), Some(_)) => {
             return Err(Status::invalid_argument("specify an image or a bundle, not both"));
         }
         (Some(reference), None) => {
-            let resolve_request =
-                extract::grpc_request(head, ResolveImageRequest { reference: reference.clone() })?;
-            images::image_source(
-                reference,
-                Temps::resolve_image(context, resolve_request).await?.into_inner(),
-            )
+            let request = extract::grpc_request(head, ResolveImageRequest { reference: reference.clone() })?;
+            Some(images::image_source(reference, Temps::resolve_image(context, request).await?.into_inner()))
         }
-        (None, Some(bundle)) => Source::Bundle { bundle: Artifact::bundle(bundle.digest, bundle.bytes) },
-        (None, None) => {
-            running_release.as_ref().map(|release| release.source.clone()).ok_or_else(no_release_error)?
+        (None, Some(bundle)) => {
+            Some(Source::Bundle { bundle: Artifact::bundle(bundle.digest, bundle.bytes) })
         }
+        (None, None) => None,
     };
-    let spec = match body.settings {
-        Some(settings) => serde_json::from_value::<Spec>(settings)
-            .map_err(|e| Status::invalid_argument(format!("the settings cannot be parsed: {e}")))?,
-        // Use the spec without the cluster's setting overrides, which are applied again on deploy.
-        None => running_release.map(|release| release.file_spec()).ok_or_else(no_release_error)?,
-    };
+    let mut spec = body
+        .settings
+        .map(serde_json::from_value::<Spec>)
+        .transpose()
+        .map_err(|e| Status::invalid_argument(format!("the settings cannot be parsed: {e}")))?;
+    if let Some(spec) = &mut spec {
+        spec.origin.get_or_insert_default().has_file = true;
+    }
     Ok(DeployRequest {
         project: body.project,
         environment: body.environment,
-        source: codec::encode(&source).into(),
-        spec: codec::encode(&spec).into(),
+        source: source.as_ref().map(codec::encode).unwrap_or_default().into(),
+        spec: spec.as_ref().map(codec::encode).unwrap_or_default().into(),
+        commit: body.commit,
         supersede: body.supersede,
-        upload_ms: None,
         no_rollback: body.no_rollback,
+        accept: body.accept,
+        seen: body.seen,
+        ..DeployRequest::default()
     })
-}
-
-pub(crate) fn current_release(context: &ApiContext, project: &str, environment: &str) -> Option<Release> {
-    let state = context.ledger.state();
-    state.live_release(state.environment(project, environment)?).cloned()
-}
-
-fn no_release_error() -> Status {
-    Status::invalid_argument(
-        "the environment has no release to take defaults from; send `settings` and either `image` or `bundle`",
-    )
 }

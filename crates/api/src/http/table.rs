@@ -80,6 +80,9 @@ table! {
     get "/projects" list_projects query ListProjectsRequest => ListProjectsResponse, "projects", "List projects";
     post "/projects" create_project body CreateProjectRequest => CreateProjectResponse, "projects", "Create a project";
     post "/projects/{project}/environments/{environment}/rollback" rollback body RollbackRequest => Accepted, "deployments", "Roll back to the release of an earlier deployment";
+    post "/projects/{project}/environments/{environment}/rollback/preview" compare_rollback body RollbackRequest => Comparison, "deployments", "Show what a rollback would change";
+    post "/projects/{project}/environments/{environment}/restart" restart body RestartRequest => Accepted, "deployments", "Replace all instances with the newest accepted code, and the current settings and variables";
+    post "/projects/{project}/environments/{environment}/restart/preview" compare_restart body RestartRequest => Comparison, "deployments", "Show what a restart would change";
     post "/projects/{project}/environments/{environment}/scale" scale body ScaleRequest => ScaleResponse, "projects", "Set the number of instances of each process";
     delete "/projects/{project}" remove_project query RemoveProjectRequest => LifecycleChanged, "projects", "Remove a project with all of its environments";
     delete "/projects/{project}/environments/{environment}" remove_environment query RemoveEnvironmentRequest => LifecycleChanged, "projects", "Remove an environment once all of its instances have stopped";
@@ -143,6 +146,7 @@ table! {
     get "/deployments/{number}" get_deployment query GetDeploymentRequest => DeploymentDetail, "deployments", "Show a deployment with its instances and its events";
     get "/deployments/{number}/metrics" get_metrics query GetMetricsRequest => DeploymentMetrics, "deployments", "Show errors, the number of failed requests and response times before, during and after a deployment";
     post "/deployments/{deployment}/redeploy" redeploy body RedeployRequest => Accepted, "deployments", "Redeploy a deployment's source, with the current settings and variables";
+    post "/deployments/{deployment}/redeploy/preview" compare_redeploy body RedeployRequest => Comparison, "deployments", "Show what a redeployment would change";
     post "/deployments/{deployment}/cancel" cancel body CancelRequest => Accepted, "deployments", "Cancel a deployment";
     post "/deployments/{deployment}/pause" pause body PauseRequest => Accepted, "deployments", "Pause a deployment after its current step";
     post "/deployments/{deployment}/resume" resume body ResumeRequest => Accepted, "deployments", "Resume a paused deployment";

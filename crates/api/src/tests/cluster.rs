@@ -273,9 +273,7 @@ pub(super) fn deploy_request_for(source: &Source) -> DeployRequest {
         environment: "production".to_owned(),
         source: codec::encode(source).into(),
         spec: codec::encode(&spec).into(),
-        supersede: false,
-        upload_ms: None,
-        no_rollback: false,
+        ..DeployRequest::default()
     }
 }
 

@@ -1,12 +1,13 @@
 //! `temps deployments`: lists, shows, watches and controls deployments.
 //!
-//! The submodules also hold `temps deploy`, `temps run` and `temps exec`.
+//! The submodules also hold `temps deploy`, `temps restart`, `temps run` and `temps exec`.
 
 mod build_log;
 pub(super) mod deploy;
 pub(super) mod exec;
 pub(super) mod metrics;
 mod redeploy;
+mod restart;
 mod rollback;
 mod wait;
 pub(super) mod why;
@@ -17,7 +18,7 @@ use serde_json::json;
 use temps_core::model::EventType;
 use temps_core::text;
 use temps_core::version::FORMAT_0_17;
-use temps_deploy::outcome::{describe_override, report_no_change};
+use temps_deploy::outcome::describe_override;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     CancelRequest, Deployment, GetDeploymentRequest, ListDeploymentsRequest, PauseRequest, PromoteRequest,
@@ -32,8 +33,9 @@ use crate::screen::{Table, escape};
 use crate::settings::{ConfirmArgs, Target};
 use crate::{json, summary, timeline, watch};
 
+pub(super) use restart::{RestartArgs, restart};
 pub(super) use rollback::{RollbackArgs, rollback};
-pub(super) use wait::{WaitArgs, wait_for_deployment};
+use wait::{WaitArgs, report_or_wait};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum DeploymentsCommand {
@@ -140,7 +142,8 @@ pub enum DeploymentsCommand {
     /// Roll back to the release of an earlier deployment
     #[command(
         after_help = "Examples:\n  temps deployments rollback -p my-app -e production\n  temps deployments rollback -p my-app --to 42 -y\n\n\
-        A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded."
+        A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded.\n\
+        It goes back in code and settings. Passwords, allowlists, volumes, domains and rotated secrets stay as they are."
     )]
     Rollback(WithProject<RollbackArgs>),
 }
@@ -162,8 +165,15 @@ impl NoRollbackArgs {
     }
 }
 
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct AcceptArgs {
+    /// Make a change that is otherwise refused, such as no-password or older-commit; the refusal gives the name
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub(super) accept: Vec<String>,
+}
+
 pub(super) const EXIT_CODES_HELP: &str = "Exit codes:\n  0    live\n  3    failed or cancelled; the previous release is live\n  \
-    4    failed and not rolled back, or paused\n  5    timed out; the deployment continues\n  6    another deployment is in progress or has superseded this one\n  \
+    4    failed and not rolled back, or paused\n  5    timed out; the deployment continues\n  6    refused, or another deployment is in progress or has superseded this one\n  \
     7    not logged in or permission denied\n  8    no node reachable, or no quorum\n  130  interrupted; the deployment continues";
 
 pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> Result<Code, Failure> {
@@ -261,6 +271,9 @@ async fn show(console: &mut Console, number: u64) -> Result<Code, Failure> {
     console
         .screen
         .print(&render_details(&d, &timeline::format_date(d.created_ms, &console.screen.options.zone)))?;
+    if let Some(text) = detail.comparison.as_ref().and_then(temps_deploy::review::render) {
+        console.screen.print(&format!("\n{text}"))?;
+    }
     if !detail.instances.is_empty() {
         let mut table = Table::new(["INSTANCE", "PROCESS", "NODE", "RELEASE", "STATE", "LAST CHECK"]);
         for i in &detail.instances {

@@ -26,7 +26,7 @@ use std::process::ExitCode;
 
 use jiff::tz::TimeZone;
 use temps_core::text::parse::duration;
-use temps_deploy::{legacy_defaults, needs, port, risks};
+use temps_deploy::{legacy_defaults, needs, port};
 use temps_project::{Directory, file, names};
 use temps_wire::client::Client;
 
@@ -86,7 +86,7 @@ pub enum Commands {
     /// Start a stopped application
     Start(project_argument::WithProject<projects::lifecycle::StartArgs>),
     /// Restart all instances without downtime
-    Restart(project_argument::WithProject<projects::lifecycle::RestartArgs>),
+    Restart(project_argument::WithProject<deployments::RestartArgs>),
     /// Run a one-off command with an application's release and variables
     Run(deployments::exec::RunArgs),
     /// Run a command inside a running instance
@@ -281,7 +281,7 @@ impl Console {
             }
             Commands::Restart(args) => {
                 let args = args.apply(self);
-                projects::lifecycle::restart(self, args).await
+                deployments::restart(self, args).await
             }
             Commands::Run(args) => deployments::exec::run(self, args).await,
             Commands::Exec(args) => deployments::exec::exec(self, args).await,

@@ -56,9 +56,11 @@ pub(super) async fn run(console: &mut Console, command: ProjectsCommand) -> Resu
 async fn create(console: &mut Console, name: String) -> Result<Code, Failure> {
     names::check("project", &name).map_err(Failure::usage)?;
     let request = CreateProjectRequest { name: name.clone() };
-    console.client()?.send(&request, Api::create_project).await?;
+    let no_change = console.client()?.send(&request, Api::create_project).await?.no_change;
     if console.screen.is_json() {
-        console.screen.print_json(&json!({ "project": name }))?;
+        console.screen.print_json(&json!({ "project": name, "no_change": no_change }))?;
+    } else if no_change {
+        console.screen.print(&format!("Project {name} already exists; nothing was changed."))?;
     } else {
         console
             .screen

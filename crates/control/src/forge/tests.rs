@@ -64,6 +64,7 @@ pub(crate) fn deploy(commit: &str, pull_request: Option<u64>) -> Command {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 

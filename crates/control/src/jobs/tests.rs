@@ -82,6 +82,7 @@ impl Simulation {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         };
         simulation.write(START, deploy);
         simulation.settle(START);

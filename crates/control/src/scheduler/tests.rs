@@ -36,6 +36,7 @@ async fn drives_deployment_to_completion() {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         },
     )
     .await;

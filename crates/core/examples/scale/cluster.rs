@@ -116,6 +116,7 @@ impl Cluster {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         });
     }
 

@@ -8,6 +8,7 @@ pub(super) mod instances;
 pub(super) mod operator;
 pub(super) mod planned;
 pub(super) mod receipt;
+mod redeploy;
 pub(super) mod release_command;
 pub(super) mod rollback;
 pub(super) mod smoke_test;

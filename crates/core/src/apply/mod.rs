@@ -47,6 +47,11 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     if let Some(receipt) = entry.key.as_ref().and_then(|key| state.receipts.get(key)) {
         return receipt.clone();
     }
+    // This result is neither cached nor audited, because the request is proposed again with the same key.
+    if entry.command.has_stale_basis(state) {
+        let stale = Rejection::Stale { planned: 0, current: state.revision };
+        return Receipt { index, outcome: Outcome::Rejected(stale) };
+    }
     let draft = access::audit::draft_entry(state, entry);
     let actor = parse_actor(&entry.actor).0;
     let (format, previous_format) = (LogFormat(entry.version), state.format());
@@ -122,17 +127,30 @@ impl ApplyContext<'_> {
             Command::CreateToken(token) => self.create_token(token),
             Command::Access(access) => self.apply_access(access),
             Command::CreateProject { name } => self.create_project(name),
-            Command::Deploy { project, environment, source, spec, supersede, upload_time, no_rollback } => {
+            Command::Deploy {
+                project,
+                environment,
+                source,
+                spec,
+                supersede,
+                upload_time,
+                no_rollback,
+                ..
+            } => {
                 let outcome = self.deploy(project, environment, source, spec, *supersede)?;
                 if let Outcome::Done(Resource::Deployment(id)) = outcome {
                     self.record_timing(id, |timings, _| timings.upload_time = *upload_time);
                 }
                 Ok(if *no_rollback { self.turn_off_rollback(outcome) } else { outcome })
             }
-            Command::Rollback { project, environment, to, secrets } => {
+            Command::Rollback { project, environment, to, secrets, .. } => {
                 self.rollback(project, environment, *to, *secrets)
             }
-            Command::Redeploy { deployment, no_rollback } => {
+            Command::Restart { project, environment, no_rollback, .. } => {
+                let outcome = self.restart(project, environment)?;
+                Ok(if *no_rollback { self.turn_off_rollback(outcome) } else { outcome })
+            }
+            Command::Redeploy { deployment, no_rollback, .. } => {
                 let outcome = self.redeploy(*deployment)?;
                 Ok(if *no_rollback { self.turn_off_rollback(outcome) } else { outcome })
             }

@@ -130,6 +130,7 @@ fn deploy(digest: char, spec: Spec) -> Command {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 
@@ -139,6 +140,7 @@ fn rollback(to: Option<u64>) -> Command {
         environment: "production".to_owned(),
         to: to.map(DeploymentId),
         secrets: None,
+        basis: None,
     }
 }
 
@@ -361,6 +363,7 @@ fn two_environments_cannot_claim_one_domain() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     };
     let reason = cluster.write_err(blog_deploy);
     assert!(reason.starts_with(r#"the domain "shop.test" belongs to project "shop""#), "{reason}");

@@ -9,7 +9,7 @@ use crate::command::Rejection;
 use crate::containers;
 use crate::limits::MAX_PROCESS_INSTANCES;
 use crate::model::{
-    ArtifactKind, BackupRules, Commit, DeployRules, MAX_JOBS, MILLION, Maintenance, Order, Placement,
+    ArtifactKind, BackupRules, Commit, DeployRules, MAX_JOBS, MILLION, Maintenance, Order, Origin, Placement,
     PreviewRules, ProcessSpec, Protocol, RELEASE_PROCESS, Redacted, Retention, SecretForm, Source, Spec,
     Strategy, Variables, job_process,
 };
@@ -63,6 +63,13 @@ pub(super) fn spec(spec: &Spec, format: LogFormat) -> Result<(), Rejection> {
     if let Some(commit) = &spec.commit {
         self::check_commit(commit)?;
     }
+    if let Some(Origin { project, repository, directory, .. }) = spec.origin.as_deref()
+        && ![project, repository, directory].into_iter().flatten().all(is_short_text)
+    {
+        return Err(invalid(format!(
+            "each part of a release's origin must be at most {MAX_COMMIT_CHARS} characters"
+        )));
+    }
     if let Some(rules) = &spec.preview {
         check_preview_rules(rules)?;
     }
@@ -93,11 +100,22 @@ fn check_preview_rules(rules: &PreviewRules) -> Result<(), Rejection> {
     Ok(())
 }
 
+fn is_short_text(text: impl AsRef<str>) -> bool {
+    text.as_ref().chars().count() <= MAX_COMMIT_CHARS && !text.as_ref().contains(char::is_control)
+}
+
 fn check_commit(commit: &Commit) -> Result<(), Rejection> {
-    let Commit { hash, subject, author, reference, .. } = commit;
-    let is_valid_text =
-        |text: &String| text.chars().count() <= MAX_COMMIT_CHARS && !text.contains(char::is_control);
-    if crate::pushed_refs::is_hash(hash) && [subject, author, reference].into_iter().all(is_valid_text) {
+    let Commit { hash, subject, author, reference, ancestors, .. } = commit;
+    let is_abbreviated =
+        |hash: &String| hash.len() == Commit::ANCESTOR_LEN && hash.bytes().all(|b| b.is_ascii_hexdigit());
+    if ancestors.len() > Commit::MAX_ANCESTORS || !ancestors.iter().all(is_abbreviated) {
+        return Err(invalid(format!(
+            "a commit may list at most {} ancestors, each as {} hexadecimal digits",
+            Commit::MAX_ANCESTORS,
+            Commit::ANCESTOR_LEN
+        )));
+    }
+    if crate::pushed_refs::is_hash(hash) && [subject, author, reference].into_iter().all(is_short_text) {
         return Ok(());
     }
     Err(invalid(format!(

@@ -53,7 +53,7 @@ pub(crate) fn releases_of<'a>(
         .current
         .filter(|id| Some(*id) != live.map(|release| release.id) && !goes_further_back(state, environment));
     let older = || {
-        older_deployments(state, environment, environment.rotated_secrets())
+        older_deployments(state, environment, state.rotated_secrets(environment))
             .find(|d| d.took_effect())
             .map(|d| state.retained_release(d))
     };

@@ -15,8 +15,9 @@ use super::{
 };
 use crate::model::{BackupTarget, DatabasePart, DeploymentId};
 use crate::version::{
-    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, JOBS_FORMAT, LIFECYCLE_FORMAT,
-    MACHINES_FORMAT, PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, DATABASES_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, FORMAT_0_18, JOBS_FORMAT,
+    LIFECYCLE_FORMAT, MACHINES_FORMAT, PREVIEWS_FORMAT, RECOVERY_FORMAT, REFS_FORMAT, SECRETS_FORMAT,
+    VOLUMES_FORMAT,
 };
 
 pub(crate) struct Properties<'a> {
@@ -91,6 +92,7 @@ fn row(command: &Command) -> Row<'_> {
         | Command::SetMaintenance { project, .. }
         | Command::AddDomain { project, .. } => (FIRST_FORMAT, Stale, ByKey, Application(project)),
         Command::Redeploy { deployment, .. } => (FIRST_FORMAT, Stale, ByKey, Guard::Deployment(*deployment)),
+        Command::Restart { project, .. } => (FORMAT_0_18, Stale, ByKey, Application(project)),
         Command::SetSettings(change) => (FIRST_FORMAT, Valid, ByKey, Application(&change.project)),
         Command::SetSecrets(change) => (SECRETS_FORMAT, Stale, ByKey, Application(&change.project)),
         Command::Init { .. }

@@ -48,7 +48,7 @@ pub enum Resource {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Rejection {
-    /// The plan was computed from an outdated revision of the cluster state. Never shown to users.
+    /// A plan, or the check of a release, was computed from an outdated state. Never shown to users.
     #[error("the plan is based on revision {planned}, but the current revision is {current}")]
     Stale {
         /// The revision that the plan was computed from.

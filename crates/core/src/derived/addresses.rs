@@ -45,8 +45,8 @@ impl Address {
     }
 
     pub(super) fn of(self, Site { state, environment, spec }: Site<'_>) -> String {
-        let mut hosts =
-            environment.map_or_else(|| spec.routes.domains.clone(), |e| routes::hosts(state, e, spec));
+        let mut hosts = environment
+            .map_or_else(|| spec.routes.domains.clone(), |e| routes::own_hosts(state, e, &spec.routes));
         let main_host = hosts.iter().find(|host| !host.starts_with("*.")).cloned().unwrap_or_default();
         let health_host = spec.health.host.as_deref().map(|host| split_port(host).0.to_owned());
         let health_host = health_host.filter(|host| !hosts.contains(host));

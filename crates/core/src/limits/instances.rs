@@ -31,6 +31,11 @@ pub(crate) fn check_growth(state: &ClusterState, command: &Command) -> Result<()
     {
         let project = state.project_of(*deployment).unwrap_or_default();
         check_release(state, project, state.environments.get(&release.environment), &release.spec)
+    } else if let Command::Restart { project, environment, .. } = command
+        && let Some(environment) = state.environment(project, environment)
+        && let Some(release) = crate::releasing::newest_release(state, environment)
+    {
+        check_release(state, project, Some(environment), &release.spec)
     } else if let Command::Scale { project, environment, instances } = command {
         check_scale(state, state.environment(project, environment), |scale| scale.extend(instances.clone()))
     } else if let Command::Lifecycle(Lifecycle::ResetScale { project, environment, processes }) = command {

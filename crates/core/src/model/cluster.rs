@@ -200,7 +200,7 @@ pub struct Release {
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub verdict: ReleaseVerdict,
     /// The original release, if this release is a copy. An automatic rollback makes such a copy to combine
-    /// the old release with the current database URLs and secrets.
+    /// the old release with [what it keeps](crate::rollout::kept).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<ReleaseId>,
     /// Digest of the public addresses that the derived variables contained when the release was deployed. A

@@ -9,6 +9,7 @@ pub(super) mod evidence;
 pub(super) mod finding;
 pub(super) mod incidents;
 pub(super) mod instance;
+pub(super) mod origin;
 pub(super) mod reason;
 pub(super) mod smoke_test;
 pub(super) mod timings;

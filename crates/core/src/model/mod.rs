@@ -55,6 +55,7 @@ pub use deployments::evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPai
 pub use deployments::finding::{Finding, Verdict, format_percent};
 pub use deployments::incidents::Incidents;
 pub use deployments::instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
+pub use deployments::origin::Origin;
 pub use deployments::reason::{Decision, InstanceDecisions, Reason};
 pub use deployments::smoke_test::{SmokeTest, SmokeTestResult, SmokeTestRun};
 pub use deployments::timings::{StageDurations, Timings};

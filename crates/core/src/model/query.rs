@@ -31,17 +31,6 @@ impl Node {
 }
 
 impl Environment {
-    /// Returns the environment's default for handling rotated secrets in a rollback. Environments that were
-    /// created before version 0.17 restore the old values.
-    #[must_use]
-    pub fn rotated_secrets(&self) -> RotatedSecrets {
-        if self.created_in_format.map(LogFormat).is_some_and(LogFormat::keeps_rotated_secrets) {
-            RotatedSecrets::Keep
-        } else {
-            RotatedSecrets::Restore
-        }
-    }
-
     /// Returns the releases that may replace the current one if it fails its probation.
     pub(crate) fn alternatives(&self) -> impl Iterator<Item = ReleaseId> {
         self.probation.iter().flat_map(|probation| probation.alternatives.iter().copied())
@@ -60,6 +49,19 @@ impl Environment {
 }
 
 impl ClusterState {
+    /// Returns what a rollback does with rotated secrets by default. Before log format 23, it restored the old
+    /// values in environments that were created before version 0.17.
+    #[must_use]
+    pub fn rotated_secrets(&self, environment: &Environment) -> RotatedSecrets {
+        if self.format().rolls_back_only_code()
+            || environment.created_in_format.map(LogFormat).is_some_and(LogFormat::keeps_rotated_secrets)
+        {
+            RotatedSecrets::Keep
+        } else {
+            RotatedSecrets::Restore
+        }
+    }
+
     #[must_use]
     pub fn project(&self, name: &str) -> Option<&Project> {
         self.projects.in_group(name_hash(name)).find(|p| p.name == name)
@@ -92,6 +94,18 @@ impl ClusterState {
     #[must_use]
     pub fn active_deployment(&self, environment: EnvironmentId) -> Option<&Deployment> {
         self.open_deployments_of(environment).find(|d| d.phase.is_active())
+    }
+
+    /// Returns the deployment that is in its watch period, even if it has just been cancelled.
+    #[must_use]
+    pub fn watched_deployment(&self, environment: EnvironmentId) -> Option<&Deployment> {
+        self.active_deployment(environment).filter(|d| d.phase == Phase::Watching)
+    }
+
+    /// Returns the newest deployment that has neither ended nor been cancelled.
+    #[must_use]
+    pub fn pending_deployment(&self, environment: EnvironmentId) -> Option<&Deployment> {
+        self.open_deployments_of(environment).find(|d| !d.is_being_undone())
     }
 
     /// Mutable version of [`ClusterState::active_deployment`].
@@ -147,9 +161,7 @@ impl ClusterState {
     /// Returns the release that users see as live. It becomes `environment.current` only after its watch period.
     #[must_use]
     pub fn live_release(&self, environment: &Environment) -> Option<&Release> {
-        let watched = self
-            .active_deployment(environment.id)
-            .filter(|d| d.phase == Phase::Watching && d.cancelled_by.is_none());
+        let watched = self.watched_deployment(environment.id).filter(|d| d.cancelled_by.is_none());
         self.release(watched.map(|d| d.to).or(environment.current))
     }
 

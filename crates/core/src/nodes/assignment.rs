@@ -312,6 +312,11 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         str::to_owned,
     );
     let mut variables = release.variables.clone();
+    if let Some(commit) = &release.spec.commit {
+        variables
+            .entry("TEMPS_COMMIT".to_owned())
+            .or_insert_with(|| crate::model::Redacted(commit.hash.clone()));
+    }
     if instance.is_one_off() || instance.id == STANDALONE_INSTANCE {
         databases::routing::bypass_pools(state, environment, &mut variables);
     }

@@ -70,7 +70,7 @@ impl ClusterState {
     /// rollbacks do not use up the `rollback.keep` limit.
     pub(crate) fn retained_release(&self, deployment: &Deployment) -> ReleaseId {
         match deployment.kind {
-            DeploymentKind::Rollback { target } if deployment.keeps_secrets => {
+            DeploymentKind::Rollback { target } if deployment.runs_copy => {
                 self.deployments.get(&target).map_or(deployment.to, |target| target.to)
             }
             DeploymentKind::Rollback { .. } | DeploymentKind::Deploy => deployment.to,

@@ -10,7 +10,7 @@ use crate::model::{
     Release, ReleaseId, ReleaseVerdict, Schema, TargetChange, Verdict,
 };
 use crate::rollout::analysis::Analysis;
-use crate::rollout::{schema, smoke_test, values};
+use crate::rollout::{kept, schema, smoke_test};
 use crate::routing::routes::{guard, is_as_strict};
 use crate::routing::{moved_domains, shared_hosts};
 
@@ -139,14 +139,16 @@ pub(super) fn alternatives<'a>(
     let next_schema = state.release(migrating.map(|d| d.to)).and_then(|r| r.spec.schema);
     let upcoming = active.filter(|d| d.phase != Phase::Reverting).map(|d| d.to);
     let has_node = |release: &Release| candidate_nodes(state, environment, release).next().is_some();
+    // Before log format 23, a rollback does not keep the domains, the access rules and the volumes.
+    let keeps_all = state.format().rolls_back_only_code();
     let can_run = |release: &&Release| {
         let supports_next = |schema: Schema| next_schema.is_none_or(|n| schema.max >= n.provides);
         schema::is_compatible(environment, release)
             && release.spec.schema.is_none_or(supports_next)
             && (environment.current == Some(release.id)
-                || state.can_start(release.id) && has_no_host_conflict(state, release, failed))
+                || state.can_start(release.id) && (keeps_all || has_no_host_conflict(state, release, failed)))
             && !is_duplicate(state, environment, failed, release)
-            && keeps_protections(state, environment, release)
+            && (keeps_all || keeps_protections(state, environment, release))
             && (has_node(release) || !has_node(failed) || routed_instances(state, release).next().is_some())
     };
     let mut releases = Vec::<&Release>::new();
@@ -170,18 +172,16 @@ fn has_no_host_conflict(state: &ClusterState, release: &Release, failed: &Releas
 }
 
 /// Whether a rollback to `release` would only recreate a release that is already a candidate or has just
-/// failed. This can happen because the rollback copies the current database URLs and rotated secrets into
-/// `release`.
+/// failed. This can happen because the rollback copies what it keeps into `release`.
 fn is_duplicate(
     state: &ClusterState,
     environment: &Environment,
     failed: &Release,
     release: &Release,
 ) -> bool {
-    let kept = values::to_keep(state, environment, failed, release);
     let known = environment.alternatives().chain(environment.current).chain([failed.id]);
     let mut known = known.filter_map(|id| state.releases.get(&id));
-    let copy = (!kept.is_empty()).then(|| values::copy_with(release, &kept));
+    let copy = kept::after_failure(state, environment, failed, release);
     copy.is_some_and(|copy| known.any(|r| r.is_equivalent(&copy)))
 }
 

@@ -167,6 +167,7 @@ fn deploy_command_in(project: &str, environment: &str, source: Source, spec: Spe
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::apply::apply;
 use crate::command::{Command, Entry, LOG_FORMAT, Observation, Outcome, Rejection, Resource};
 use crate::model::{
     Artifact, ClusterState, Deployment, DeploymentId, DesiredState, Endpoint, Exit, Instance, InstanceGroup,
-    Millis, NodeId, ObservedState, Phase, Release, SettingOverride, SmokeTestResult, Source, Spec, Step,
+    Millis, NodeId, ObservedState, Phase, Release, SettingOverride, SmokeTestResult, Step,
 };
 use crate::plan::plan;
 use crate::routing::acknowledged::{lagging_nodes, withdrawn_everywhere};
@@ -52,7 +52,7 @@ pub struct DryRun {
     pub is_partial: bool,
 }
 
-/// Simulates a deployment requested by `actor`.
+/// Simulates the deployment that `command` by `actor` starts.
 ///
 /// # Errors
 /// Returns the same rejection as the real deployment would.
@@ -60,22 +60,11 @@ pub fn simulate(
     state: &ClusterState,
     now: Millis,
     actor: &str,
-    project: &str,
-    environment: &str,
-    source: &Source,
-    spec: &Spec,
+    command: Command,
 ) -> Result<DryRun, Rejection> {
     let (state, actor) = (state.clone(), actor.to_owned());
     let mut sim = Simulation { now: now.max(state.clock), state, actor, report_seqs: BTreeMap::new() };
-    let outcome = sim.write(Command::Deploy {
-        project: project.to_owned(),
-        environment: environment.to_owned(),
-        source: source.clone(),
-        spec: spec.clone(),
-        supersede: false,
-        upload_time: None,
-        no_rollback: false,
-    })?;
+    let outcome = sim.write(command)?;
     let (Outcome::Done(Resource::Deployment(id)) | Outcome::NoChange(Resource::Deployment(id))) = outcome
     else {
         return Ok(DryRun::default());
@@ -297,8 +286,9 @@ mod tests {
     #[test]
     fn predicts_rolling_canary_and_recreate_rollouts() {
         let state = three_nodes_with_three_instances();
-        let dry_run =
-            |spec: &Spec| simulate(&state, 0, "ann", "shop", "production", &bundle("b"), spec).unwrap();
+        let dry_run = |spec: &Spec| {
+            simulate(&state, 0, "ann", crate::command::Command::deploy_shop(&bundle("b"), spec)).unwrap()
+        };
         let rolling_run = dry_run(&web_spec(3));
         let rollout = &rolling_run.processes["web"];
         assert_eq!((rollout.peak, rollout.min_serving, rollout.steps.len()), (4, 3, 3));
@@ -322,16 +312,20 @@ mod tests {
     #[test]
     fn reports_impossible_and_unchanged_deployments() {
         let state = three_nodes_with_three_instances();
-        let dry_run = |spec: &Spec| simulate(&state, 0, "ann", "shop", "production", &bundle("b"), spec);
+        let dry_run = |spec: &Spec| {
+            simulate(&state, 0, "ann", crate::command::Command::deploy_shop(&bundle("b"), spec))
+        };
         let mut unplaceable_spec = web_spec(3);
         unplaceable_spec.placement.required_labels = [("disk".to_owned(), "ssd".to_owned())].into();
         assert!(dry_run(&unplaceable_spec).is_err(), "no node has the label");
         let unchanged_run =
-            simulate(&state, 0, "ann", "shop", "production", &bundle("a"), &web_spec(3)).unwrap();
+            simulate(&state, 0, "ann", crate::command::Command::deploy_shop(&bundle("a"), &web_spec(3)))
+                .unwrap();
         assert!(unchanged_run.no_change);
         let mut state = three_nodes_with_three_instances();
         state.nodes.update_where(|_| true, |node| node.cordoned = true);
-        let blocked_run = simulate(&state, 0, "ann", "shop", "production", &bundle("b"), &web_spec(3));
+        let blocked_run =
+            simulate(&state, 0, "ann", crate::command::Command::deploy_shop(&bundle("b"), &web_spec(3)));
         assert!(blocked_run.is_err() || blocked_run.is_ok_and(|p| p.blocked_on.is_some()));
     }
 }

@@ -9,7 +9,7 @@ use crate::model::{
 /// no older one is retained.
 #[must_use]
 pub fn next_older_target(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
-    next_older_target_with(state, environment, environment.rotated_secrets())
+    next_older_target_with(state, environment, state.rotated_secrets(environment))
 }
 
 /// Like [`next_older_target`], but `secrets` overrides the environment's setting for whether a rollback keeps

@@ -31,7 +31,7 @@ pub(crate) fn to_keep(
     // Do not carry over rotated secrets if `to` is already the release that should run. An operator has then
     // chosen that release together with its secrets.
     let is_target = to.id == failed.id || environment.current == Some(to.id);
-    if environment.rotated_secrets() == RotatedSecrets::Keep && !is_target {
+    if state.rotated_secrets(environment) == RotatedSecrets::Keep && !is_target {
         values.extend(rotated_secrets(state, environment, to, Some(failed.id)));
     }
     values
@@ -112,7 +112,7 @@ pub(crate) fn is_database_url(state: &ClusterState, value: &Redacted) -> bool {
 
 /// Returns the database URLs that `to` needs in order to keep using the same databases when it replaces
 /// `failed`.
-fn links_to_keep(
+pub(super) fn links_to_keep(
     state: &ClusterState,
     environment: &Environment,
     failed: &Release,

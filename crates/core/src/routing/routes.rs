@@ -201,6 +201,10 @@ impl<'a> AddedDomains<'a> {
         Self::filtered(state, |_| true)
     }
 
+    fn of(state: &'a ClusterState, environment: &Environment) -> Self {
+        Self::filtered(state, |id| *id == environment.id)
+    }
+
     fn filtered(state: &'a ClusterState, include: impl Fn(&EnvironmentId) -> bool) -> Self {
         let mut domains = BTreeMap::<_, Vec<_>>::new();
         for (name, environment) in state.domains.iter().filter(|(_, id)| include(id)) {
@@ -211,28 +215,31 @@ impl<'a> AddedDomains<'a> {
 }
 
 /// Returns the host names of an environment: those of its release, then the added domains, then its default
-/// address, and last its addresses under former domains of the cluster.
+/// address, and last its addresses under former domains of the cluster. A private application has only
+/// the first two kinds.
 #[must_use]
 pub fn hosts(state: &ClusterState, environment: &Environment, spec: &Spec) -> Vec<String> {
-    hosts_including_added(
-        state,
-        environment,
-        spec,
-        &AddedDomains::filtered(state, |id| *id == environment.id),
-    )
+    hosts_including_added(state, environment, &spec.routes, &AddedDomains::of(state, environment))
+}
+
+/// Like [`hosts`], but includes the default address of a private application, which its health checks ask for.
+pub(crate) fn own_hosts(state: &ClusterState, environment: &Environment, routes: &RouteRules) -> Vec<String> {
+    let routes = RouteRules { public: None, ..routes.clone() };
+    hosts_including_added(state, environment, &routes, &AddedDomains::of(state, environment))
 }
 
 fn hosts_including_added(
     state: &ClusterState,
     environment: &Environment,
-    spec: &Spec,
+    routes: &RouteRules,
     added: &AddedDomains<'_>,
 ) -> Vec<String> {
-    let mut hosts: Vec<_> = configured_hosts(environment, spec, added).cloned().collect();
     let default_host = address::public_host(state, environment, &state.domain);
-    for host in default_host.into_iter().chain(environment.former_hosts.iter().cloned()) {
-        if !hosts.contains(&host) {
-            hosts.push(host);
+    let defaults = default_host.iter().chain(&environment.former_hosts).filter(|_| !routes.is_private());
+    let mut hosts: Vec<_> = configured_hosts(environment, routes, added).cloned().collect();
+    for host in defaults {
+        if !hosts.contains(host) {
+            hosts.push(host.clone());
         }
     }
     hosts
@@ -240,11 +247,11 @@ fn hosts_including_added(
 
 fn configured_hosts<'a>(
     environment: &Environment,
-    spec: &'a Spec,
+    routes: &'a RouteRules,
     added: &'a AddedDomains<'a>,
 ) -> impl Iterator<Item = &'a String> {
     let added = added.0.get(&environment.id).into_iter().flatten().copied();
-    spec.routes.domains.iter().chain(&spec.routes.options.redirect_from).chain(added)
+    routes.domains.iter().chain(&routes.options.redirect_from).chain(added)
 }
 
 /// Returns the `Host` header of health checks. If no host is configured, uses the oldest default address.
@@ -262,9 +269,11 @@ pub fn health_host(
     if let Some(host) = spec.health.host.as_ref().or_else(|| spec.routes.domains.iter().find(is_exact)) {
         return host.clone();
     }
-    let added = AddedDomains::filtered(state, |id| *id == environment.id);
-    let host =
-        configured_hosts(environment, spec, &added).chain(&environment.former_hosts).find(is_exact).cloned();
+    let added = AddedDomains::of(state, environment);
+    let host = configured_hosts(environment, &spec.routes, &added)
+        .chain(&environment.former_hosts)
+        .find(is_exact)
+        .cloned();
     host.unwrap_or_else(|| address::default_host(project, environment, &state.domain))
 }
 
@@ -283,7 +292,7 @@ pub(crate) fn claimed_routes(
         .filter_map(|id| state.releases.get(&id))
         .flat_map(|release| {
             let prefix = &release.spec.routes.path_prefix;
-            hosts_including_added(state, environment, &release.spec, added)
+            hosts_including_added(state, environment, &release.spec.routes, added)
                 .into_iter()
                 .map(move |host| (host, prefix.clone()))
         })

@@ -83,6 +83,9 @@ impl DeploymentSummary<'_> {
             (_, Stage::Finalizing) => {
                 return format!("{subject} failed in its last step; release r{} stays live.", self.release);
             }
+            (Some(Phase::Cancelled), Stage::Kept) => {
+                return format!("{subject} was cancelled, and not rolled back; r{} stays.", self.release);
+            }
             (_, Stage::Kept) => {
                 return format!("{subject} failed and was not rolled back; r{} stays.", self.release);
             }

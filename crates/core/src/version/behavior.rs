@@ -336,4 +336,18 @@ questions! {
         /// a release.
         excuses_lost_standbys,
     }
+
+    FORMAT_0_18 {
+        /// A request for a release carries the [basis](crate::command::Basis) of its checks. The release records
+        /// its origin, and the order of its commit.
+        checks_releases,
+        /// A redeployment is never taken for the repetition of an unfinished one.
+        always_redeploys,
+        /// Every rollback [keeps](crate::rollout::kept) who may enter, where the data is, the domains and rotated
+        /// secrets.
+        rolls_back_only_code,
+        /// A deployment is cancelled if its environment stops during the watch period. In older formats, it
+        /// succeeds.
+        cancels_watched_deployments,
+    }
 }

@@ -29,8 +29,11 @@ pub(super) fn for_command(command: &Command) -> u16 {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the contents of a new command are as new as the command")]
 fn for_contents(command: &Command) -> u16 {
     match command {
-        Command::Deploy { no_rollback: true, .. }
-        | Command::Redeploy { no_rollback: true, .. }
+        _ if command.basis().is_some() => super::FORMAT_0_18,
+        Command::Deploy { source, spec, no_rollback: true, .. } => {
+            newest_feature(source, spec).format.max(super::FORMAT_0_17)
+        }
+        Command::Redeploy { no_rollback: true, .. }
         | Command::Certify(AcmeUpdate::Failed { earliest_retry_at: Some(_), .. })
         | Command::Backups(BackupCommand::AddDestination { is_write_only: true, .. })
         | Command::Rollback { secrets: Some(_), .. } => super::FORMAT_0_17,

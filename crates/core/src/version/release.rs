@@ -5,8 +5,8 @@
 //! either it was introduced together with its section, or it is checked as a [`Setting`].
 
 use super::{
-    ASSETS_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, JOBS_FORMAT, LIFECYCLE_FORMAT, NETWORK_FORMAT,
-    PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
+    ASSETS_FORMAT, FIRST_FORMAT, FORMAT_0_16, FORMAT_0_17, FORMAT_0_18, JOBS_FORMAT, LIFECYCLE_FORMAT,
+    NETWORK_FORMAT, PREVIEWS_FORMAT, REFS_FORMAT, SECRETS_FORMAT, VOLUMES_FORMAT,
 };
 use crate::model::{
     AssetRules, BackupRules, BuildOptions, ContainerOptions, DeployRules, Health, JobSpec, NetworkRules,
@@ -81,6 +81,7 @@ impl Feature {
             disposable,
             derived_variables,
             smoke_test,
+            origin,
             variables: _,
             volumes: _,
         } = spec;
@@ -125,6 +126,12 @@ impl Feature {
         self.consider([
             (!secrets.is_empty(), SECRETS_FORMAT, "[secrets]"),
             (commit.is_some(), SECRETS_FORMAT, "a commit"),
+            (
+                commit.as_ref().is_some_and(|c| c.time.is_some() || !c.ancestors.is_empty()),
+                FORMAT_0_18,
+                "a commit",
+            ),
+            (origin.is_some(), FORMAT_0_18, "an origin"),
             (!files.is_empty(), PREVIEWS_FORMAT, "[files]"),
             (!network.is_none(), NETWORK_FORMAT, "[network]"),
             (!assets.is_default(), ASSETS_FORMAT, "[assets]"),
@@ -213,7 +220,7 @@ impl Feature {
     }
 
     fn scan_routes(&mut self, routes: &RouteRules) {
-        let RouteRules { domains, options, path_prefix: _, https: _, hsts: _ } = routes;
+        let RouteRules { domains, options, public, path_prefix: _, https: _, hsts: _ } = routes;
         let RouteOptions {
             pass_authorization,
             allow_preflight,
@@ -229,6 +236,7 @@ impl Feature {
             (domains.iter().any(|name| name.starts_with("*.")), LIFECYCLE_FORMAT, "a wildcard domain"),
             (!options.is_none(), LIFECYCLE_FORMAT, "an option in [routes]"),
             (pass_authorization.is_some(), REFS_FORMAT, "`pass_authorization`"),
+            (public.is_some(), FORMAT_0_18, "`public = false`"),
             (*allow_preflight, REFS_FORMAT, "`allow_preflight`"),
             (rewrite_redirects.is_some(), REFS_FORMAT, "`rewrite_redirects`"),
         ]);

@@ -10,7 +10,11 @@ mod bad_days;
 mod cluster_domain;
 #[cfg(test)]
 mod drain;
+#[cfg(test)]
+mod operators;
 mod order;
+#[cfg(test)]
+mod requests;
 mod volume_moves;
 mod world;
 
@@ -212,6 +216,7 @@ fn random_action(world: &mut World) {
                 environment: "production".to_owned(),
                 to: None,
                 secrets: None,
+                basis: None,
             });
         }
         5 => {

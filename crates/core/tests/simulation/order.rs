@@ -22,8 +22,13 @@ fn later_rollback_wins_at_every_offset() {
     at_every_offset(|world, first| {
         let previous_release = world.state.deployments[&DeploymentId(first.0 - 1)].to;
         let (project, environment) = (world.project.clone(), "production".to_owned());
-        let rollback =
-            accepted(&world.write(Command::Rollback { project, environment, to: None, secrets: None }));
+        let rollback = accepted(&world.write(Command::Rollback {
+            project,
+            environment,
+            to: None,
+            secrets: None,
+            basis: None,
+        }));
         assert_settles_on(world, rollback, 2);
         assert_eq!(world.state.deployments[&rollback].to, previous_release);
     });

@@ -95,10 +95,13 @@ impl Hook {
                 Some(key) => self.idempotency_key = Some(key.to_owned()),
                 None if option == "detach" => self.wait_until = WaitUntil::Accepted,
                 None if option == "until-live" => self.wait_until = WaitUntil::Live,
+                None if let Some(names) = option.strip_prefix("accept=") => {
+                    self.accepted.extend(names.split(',').map(str::to_owned));
+                }
                 None if option == LISTED_OPTION => {}
                 // `push.pushOption` sends the options of other servers to every remote.
                 None => self.deployer.warn(&format!(
-                    "the push option `{}` is ignored; Temps knows only `detach` and `until-live`",
+                    "the push option `{}` is ignored; Temps knows only `detach`, `until-live` and `accept=NAME`",
                     escape(option)
                 )),
             }

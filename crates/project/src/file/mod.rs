@@ -10,6 +10,7 @@ mod build;
 mod build_steps;
 mod bundled;
 mod canary;
+mod changes;
 mod container;
 mod jobs;
 mod placement;
@@ -43,6 +44,7 @@ use crate::{Directory, text_file};
 pub use amount::parse_memory;
 pub use build::{BuildRules, Builder, DOCKERFILE, Language};
 pub use build_steps::BuildSteps;
+pub use changes::{ChangedSetting, changed_settings};
 pub use container::read_files;
 pub use preview::PreviewSettings;
 pub use problem::{FileError, Problem};
@@ -51,6 +53,8 @@ pub use schema::{closest_match, json_schema};
 pub use view::FileView;
 
 pub const NAME: &str = "temps.toml";
+/// The default environment.
+pub const PRODUCTION: &str = "production";
 
 /// Maximum size of `temps.toml`, in bytes.
 pub const MAX_BYTES: u64 = 1 << 20;
@@ -78,6 +82,8 @@ pub struct ProjectFile {
     pub preview: PreviewSettings,
     /// Files to mount into containers: maps each container path to its source file. See [`read_files`].
     pub files: BTreeMap<String, String>,
+    /// The top-level domains, if `spec` lacks them because it is for another environment than production.
+    pub production_domains: Vec<String>,
     /// `[needs] ignore`: the names of the detected requirements that the user does not want reported.
     pub ignored_needs: BTreeSet<String>,
     /// Whether the file explicitly sets `[routes] affinity` for this environment.

@@ -251,6 +251,7 @@ pub(super) struct Routes {
     pub(super) pass_authorization: Option<bool>,
     pub(super) allow_preflight: Option<bool>,
     pub(super) rewrite_redirects: Option<bool>,
+    pub(super) public: OptionalBool,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -12,8 +12,8 @@ use toml::de::DeTable;
 use super::problem::Problem;
 use super::validate::Problems;
 use super::{
-    ProjectFile, assets, backup, build, canary, container, jobs, placement, preview, process, push, raw,
-    routing, settings, smoke_test, versions,
+    PRODUCTION, ProjectFile, assets, backup, build, canary, container, jobs, placement, preview, process,
+    push, raw, routing, settings, smoke_test, versions,
 };
 use crate::names;
 
@@ -57,6 +57,8 @@ pub(super) fn resolve(
     let preview = preview::parse_settings(&raw.preview, &mut problems);
     let files = container::parse_files(&raw.files, &mut problems);
     let mut spec = base_spec.clone();
+    let production_domains =
+        if environment == PRODUCTION { Vec::new() } else { routing::take_domains(&mut spec.routes) };
     let mut sets_affinity = raw.routes.affinity.is_some();
     for (name, overrides) in &raw.environments {
         problems.check_name("environment", name);
@@ -89,6 +91,7 @@ pub(super) fn resolve(
             push,
             preview,
             files,
+            production_domains,
             ignored_needs: raw.needs.ignore.iter().cloned().collect(),
             sets_affinity,
             sets_health_path: sets(Setting::HealthPath),

@@ -13,13 +13,32 @@ use crate::invisible;
 
 /// Applies the file's route settings on top of `base`.
 pub(super) fn merge_routes(base: RouteRules, raw: &raw::Routes, problems: &mut Problems) -> RouteRules {
+    if let Some(public) = raw.public.as_ref().filter(|public| !public.get_ref())
+        && raw.domains.as_ref().is_some_and(|domains| !domains.is_empty())
+    {
+        problems.report(
+            public.span(),
+            "an application with `domains` is public; remove either `domains` or `public = false`",
+        );
+    }
+    // An environment's `public = false` also applies to the domains that it would inherit.
+    let mut base = base;
+    if raw.public.as_ref().is_some_and(|public| !public.get_ref()) {
+        take_domains(&mut base);
+    }
     RouteRules {
         domains: raw.domains.as_ref().map_or(base.domains, |value| parse_domains(value, problems)),
         path_prefix: parse_path_prefix(raw, problems).unwrap_or(base.path_prefix),
         https: raw.https.as_ref().map_or(base.https, |value| parse_https(value, problems)),
         hsts: raw.hsts.as_ref().map_or(base.hsts, |value| parse_hsts(value, problems)),
         options: merge_options(base.options, raw, problems),
+        public: raw.public.as_ref().map(|value| *value.get_ref()).or(base.public),
     }
+}
+
+/// Removes the domains and those that redirect to them, and returns both.
+pub(super) fn take_domains(routes: &mut RouteRules) -> Vec<String> {
+    routes.domains.drain(..).chain(routes.options.redirect_from.drain(..)).collect()
 }
 
 fn merge_options(base: RouteOptions, raw: &raw::Routes, problems: &mut Problems) -> RouteOptions {

@@ -237,6 +237,8 @@ struct Secrets<'a> {
 #[derive(Debug, Serialize)]
 struct Routes<'a> {
     domains: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    public: Option<bool>,
     path_prefix: &'a str,
     https: Https,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -311,6 +313,7 @@ impl<'a> FileView<'a> {
                 .map(|test| SmokeTest { command: &test.command, timeout: format(test.timeout) }),
             routes: Routes {
                 domains: &spec.routes.domains,
+                public: spec.routes.public,
                 path_prefix: &spec.routes.path_prefix,
                 https: spec.routes.https,
                 hsts: spec.routes.hsts,

@@ -24,6 +24,8 @@ pub enum ClientError {
     Invalid { message: String },
     /// The request conflicts with the current state. Wait, or choose another name.
     Conflict { message: String },
+    /// The node is too old to know the operation.
+    Unsupported { message: String },
     /// A bug, or an error that this version does not recognize.
     Other { message: String },
 }
@@ -38,6 +40,7 @@ impl ClientError {
             | Self::NotFound { message }
             | Self::Invalid { message }
             | Self::Conflict { message }
+            | Self::Unsupported { message }
             | Self::Other { message } => message,
         }
     }
@@ -121,7 +124,7 @@ impl From<Status> for AttemptFailure {
             Code::AlreadyExists | Code::FailedPrecondition | Code::Aborted => {
                 Self::Permanent(ClientError::Conflict { message })
             }
-            Code::Unimplemented => Self::Permanent(ClientError::Other {
+            Code::Unimplemented => Self::Permanent(ClientError::Unsupported {
                 // Operations are never removed, so it is always the node that is too old.
                 message: format!(
                     "the node does not support this request, because it runs an older version of temps than this client ({}); upgrade the nodes",

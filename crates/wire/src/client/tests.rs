@@ -43,7 +43,10 @@ async fn uses_and_remembers_working_endpoint() {
     let (identity, token) = identity_and_token();
     let ((dead_address, _socket), live_address) = (unused_address(), start_server(identity).await);
     let client = Client::new(vec![dead_address, format!("https://{live_address}/")], &token);
-    assert!(matches!(who_am_i_error(&client).await, ClientError::Other { .. }), "the live node must respond");
+    assert!(
+        matches!(who_am_i_error(&client).await, ClientError::Unsupported { .. }),
+        "the live node must respond"
+    );
     assert!(client.endpoint().unwrap().contains(&live_address));
 }
 
@@ -68,7 +71,7 @@ async fn call_past_hanging_endpoint() -> Duration {
         Client::new(vec![hung_listener.local_addr().unwrap().to_string(), live_address.clone()], &token);
     let started = Instant::now();
     assert!(
-        matches!(who_am_i_error(&client).await, ClientError::Other { .. }),
+        matches!(who_am_i_error(&client).await, ClientError::Unsupported { .. }),
         "the second node must respond"
     );
     let elapsed = started.elapsed();

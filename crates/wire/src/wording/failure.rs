@@ -205,6 +205,7 @@ pub fn rollback_notes(detail: &DeploymentDetail) -> impl Iterator<Item = &str> {
             Some(
                 EventType::ValuesRestored
                     | EventType::LinksKept
+                    | EventType::SettingsKept
                     | EventType::AlreadyLive
                     | EventType::TargetChanged
             )
@@ -235,6 +236,9 @@ fn stage_reached(detail: &DeploymentDetail) -> Stage {
 
 /// Describes which release is serving now, and what happened to the new release.
 fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, stage: Stage) -> String {
+    if let Some(release) = detail.release_to_start {
+        return format!("the environment is stopped; temps start runs r{release}");
+    }
     let serving_ids_of = |release: u64| -> Vec<&str> {
         let instances = detail
             .instances

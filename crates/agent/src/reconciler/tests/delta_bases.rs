@@ -22,6 +22,7 @@ fn deploy((project, source): (&str, &str)) -> Command {
         supersede: true,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use temps_core::model::{ArtifactKind, ClusterState, Node, NodeId, Release, RuntimeKind, Source, Spec};
+use temps_core::model::{ArtifactKind, ClusterState, Node, NodeId, Release, RuntimeKind, Source};
 use temps_core::text::docker::DockerMessage;
 use temps_wire::proto::{FindImageRequest, ResolveImageRequest, ResolveImageResponse};
 use tonic::{Code, Status};
@@ -84,13 +84,20 @@ fn advice(errors: &str) -> &'static str {
     }
 }
 
+/// The kind of environment in which an image is to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Target {
+    Application,
+    Preview,
+}
+
 /// Checks that the caller may run the image. The ID in a request is client-supplied and may not come from
 /// [`resolve_image`].
 pub(crate) async fn authorize_image(
     context: &ApiContext,
     caller: &Caller,
     source: &Source,
-    spec: &Spec,
+    target: Target,
 ) -> ApiResult<()> {
     let Source::Image { reference, id, node } = source else { return Ok(()) };
     if caller.grant.global_role().is_some() {
@@ -99,7 +106,7 @@ pub(crate) async fn authorize_image(
     let state = context.ledger.state();
     // A preview's branch can name any image, so previews may only reuse images of other previews. Other
     // images may contain production secrets.
-    let is_eligible = |release: &&Release| spec.preview.is_none() || release.spec.preview.is_some();
+    let is_eligible = |release: &&Release| target == Target::Application || release.spec.preview.is_some();
     if caller.visible_releases(&state).filter(is_eligible).any(|release| has_image(release, id)) {
         return Ok(());
     }

@@ -1,6 +1,7 @@
 //! Handlers for a deployment's request metrics and for deployment dry runs.
 
 use temps_core::model::{ClusterState, DeploymentId, ReleaseCounts, ReleaseId, Step};
+use temps_core::releasing::{Prepared, prepare};
 use temps_core::rollout::dry_run::{self, DryRun, simulate};
 use temps_core::rollout::metrics::{CountsByRelease, Metrics, metrics};
 use temps_wire::proto;
@@ -9,10 +10,11 @@ use temps_wire::proto::{DeployRequest, DeploymentMetrics, DeploymentPreview, Get
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::handlers::deployments;
+use crate::handlers::deployments::releasing;
 use crate::refusal::rejection_status;
 use crate::result::ApiResult;
+use crate::views;
 use crate::views::ViewBuilder;
-use crate::{limits, validate, views};
 
 pub(crate) async fn get_metrics(
     context: &ApiContext,
@@ -96,22 +98,24 @@ pub(crate) async fn preview_deployment(
     caller: Caller,
     request: DeployRequest,
 ) -> ApiResult<DeploymentPreview> {
-    limits::check_environment(&request.project, &request.environment)?;
-    let source = validate::decode_source(&request.source)?;
+    let request = releasing::from_deploy(request)?;
     // Run one simulation at a time, because each can keep a core busy for seconds, even after its client has
     // disconnected.
     static SIMULATION: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let turn = tokio::time::timeout(std::time::Duration::from_secs(5), SIMULATION.lock()).await;
     let turn =
         turn.map_err(|_| tonic::Status::unavailable("this node is busy with other dry runs; try again"))?;
-    let spec = validate::decode_spec(&request.spec)?;
     let state = context.read_fresh().await?;
     let now = context.ledger.now();
     let simulation = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        let result =
-            simulate(&state, now, &caller.name, &request.project, &request.environment, &source, &spec);
-        result.map(|dry_run| dry_run_view(&state, dry_run)).map_err(|rejection| rejection_status(&rejection))
+        let preview = || {
+            let Prepared { command, comparison } = prepare(&state, &caller.name, &request)?;
+            let comparison = Some(releasing::view(&comparison?, &request, &caller));
+            let dry_run = simulate(&state, now, &caller.name, command)?;
+            Ok(DeploymentPreview { comparison, ..dry_run_view(&state, dry_run) })
+        };
+        preview().map_err(|rejection| rejection_status(&rejection))
     });
     simulation.await.map_err(|error| tonic::Status::internal(format!("the simulation failed: {error}")))?
 }
@@ -129,6 +133,7 @@ fn dry_run_view(state: &ClusterState, dry_run: DryRun) -> DeploymentPreview {
             .collect(),
         stuck: dry_run.blocked_on.unwrap_or_default(),
         covered: views::overrides_to_proto(&dry_run.overrides),
+        comparison: None,
     }
 }
 

@@ -45,8 +45,8 @@ pub(crate) async fn create_project(
     request: CreateProjectRequest,
 ) -> ApiResult<CreateProjectResponse> {
     limits::check_text_length("the project name", &request.name)?;
-    context.propose(&caller, Command::CreateProject { name: request.name }).await?;
-    Ok(CreateProjectResponse {})
+    let no_change = context.propose_change(&caller, Command::CreateProject { name: request.name }).await?;
+    Ok(CreateProjectResponse { no_change })
 }
 
 pub(crate) async fn status(
@@ -144,8 +144,7 @@ pub(crate) async fn scale(
         environment: request.environment,
         instances: request.instances,
     };
-    context.propose(&caller, command).await?;
-    Ok(ScaleResponse {})
+    Ok(ScaleResponse { no_change: context.propose_change(&caller, command).await? })
 }
 
 pub(crate) async fn list_variables(
@@ -180,8 +179,7 @@ pub(crate) async fn set_variables(
         set: request.set.into_iter().map(|(name, value)| (name, Redacted(value))).collect(),
         remove: request.remove,
     };
-    context.propose(&caller, command).await?;
-    Ok(SetVariablesResponse {})
+    Ok(SetVariablesResponse { no_change: context.propose_change(&caller, command).await? })
 }
 
 pub(crate) async fn set_maintenance(

@@ -1,7 +1,7 @@
 //! Handlers that stop, start and remove environments and projects.
 
-use temps_core::command::{Command, Lifecycle};
-use temps_core::model::{ClusterState, Grant, Receiver, Role};
+use temps_core::command::{Command, Lifecycle, Outcome};
+use temps_core::model::{ClusterState, EventId, EventKind, Grant, Receiver, Role};
 use temps_wire::proto::{
     LifecycleChanged, RemoveEnvironmentRequest, RemoveProjectRequest, ResetScaleRequest,
     StartEnvironmentRequest, StopEnvironmentRequest,
@@ -20,7 +20,20 @@ pub(crate) async fn stop(
 ) -> ApiResult<LifecycleChanged> {
     let StopEnvironmentRequest { project, environment } = request;
     limits::check_environment(&project, &environment)?;
-    propose_change(context, &caller, Lifecycle::Stop { project, environment }).await
+    let command = Lifecycle::Stop { project: project.clone(), environment: environment.clone() };
+    let receipt = context.propose(&caller, Command::Lifecycle(command)).await?;
+    let state = context.ledger.state();
+    // The receipt's entry has ended the cancelled deployments, and so has written their last events.
+    let events = state.events.range(EventId { index: receipt.index, position: 0 }..).map(|(_, event)| event);
+    let ends = events
+        .take_while(|e| e.id.index == receipt.index)
+        .filter(|e| matches!(e.kind, EventKind::Ended { .. }));
+    Ok(LifecycleChanged {
+        no_change: matches!(receipt.outcome, Outcome::NoChange(_)),
+        cancelled: ends.filter_map(|event| Some(event.deployment?.0)).collect(),
+        release: state.environment(&project, &environment).and_then(|e| Some(e.current?.0)),
+        ..LifecycleChanged::default()
+    })
 }
 
 pub(crate) async fn start(

@@ -1,16 +1,12 @@
-//! Handlers for the environment settings stored in the cluster, and for the redeployment that applies those
-//! settings.
+//! Handlers for the environment settings stored in the cluster.
 
 mod description;
-mod rebuild;
 
 use temps_core::command::{Command, SettingsChange};
-use temps_core::model::{
-    ClusterState, DeploymentId, Environment, Phase, Release, Setting, Settings, Spec, Value,
-};
+use temps_core::model::{Release, Setting, Settings, Spec, Value};
+use temps_core::releasing::deployment_to_restart;
 use temps_wire::proto::{
-    self, Accepted, GetSettingsRequest, GetSettingsResponse, RedeployRequest, SetSettingsRequest,
-    SetSettingsResponse,
+    self, GetSettingsRequest, GetSettingsResponse, SetSettingsRequest, SetSettingsResponse,
 };
 use tonic::Status;
 
@@ -19,7 +15,6 @@ use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::limits;
 use crate::result::ApiResult;
-use crate::views::{accepted_response, overrides_to_proto};
 
 pub(crate) async fn set(
     context: &ApiContext,
@@ -76,47 +71,11 @@ pub(crate) fn defaults() -> GetSettingsResponse {
     GetSettingsResponse { settings: settings.collect(), ..GetSettingsResponse::default() }
 }
 
-pub(crate) async fn redeploy(
-    context: &ApiContext,
-    caller: Caller,
-    request: RedeployRequest,
-) -> ApiResult<Accepted> {
-    let deployment = DeploymentId(request.deployment);
-    if request.rebuild {
-        return rebuild::rebuild(context, caller, deployment, request.no_rollback).await;
-    }
-    let receipt =
-        context.propose(&caller, Command::Redeploy { deployment, no_rollback: request.no_rollback }).await?;
-    Ok(add_overrides(context, accepted_response(&receipt)?).await)
-}
-
-/// Adds the settings that override `temps.toml` to the `accepted` response. The overrides come from a
-/// best-effort read of the cluster state.
-pub(crate) async fn add_overrides(context: &ApiContext, accepted: Accepted) -> Accepted {
-    let state = context.read_best_effort().await.state;
-    let deployment = state.deployments.get(&DeploymentId(accepted.deployment));
-    let release = state.release(deployment.map(|d| d.to));
-    Accepted { covered: overrides_to_proto(&release.map(Release::overrides).unwrap_or_default()), ..accepted }
-}
-
 fn parse_key(key: &str) -> ApiResult<Setting> {
     Setting::from_key(key).ok_or_else(|| {
         let keys: Vec<_> = Setting::ALL.iter().map(|setting| setting.key()).collect();
         Status::invalid_argument(format!("unknown setting {key:?}; valid settings: {}", keys.join(", ")))
     })
-}
-
-/// Returns the deployment that a restart repeats. A restart runs after the deployments that are under way, so it must
-/// repeat the last of them, or it would undo them.
-fn deployment_to_restart(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
-    let live_release = state.live_release(environment)?;
-    let unfinished = [state.queued_deployment(environment.id), state.active_deployment(environment.id)];
-    unfinished
-        .into_iter()
-        .flatten()
-        .find(|d| d.cancelled_by.is_none() && d.phase != Phase::Reverting)
-        .or_else(|| state.deployment_of(live_release))
-        .map(|d| d.id)
 }
 
 /// Converts a setting to its API message. `file_spec` is the running release's `temps.toml`, or the defaults

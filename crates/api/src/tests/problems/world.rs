@@ -116,6 +116,7 @@ impl World {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         });
         self.finish_build();
     }

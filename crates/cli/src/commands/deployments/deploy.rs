@@ -8,13 +8,14 @@ use std::path::Path;
 
 use temps_core::model::{Commit, PREVIEW_ENVIRONMENT};
 use temps_deploy::job::{DeployJob, load_project_file};
+use temps_deploy::review::AcceptBy;
 use temps_deploy::{SubmitOptions, follow, previews, submit};
 use temps_project::file::{self, ProjectFile};
 use temps_project::push::PreviewPolicy;
 use temps_project::{Directory, build_plan, git, names};
 use temps_wire::client::new_idempotency_key;
 
-use super::{NoRollbackArgs, WaitArgs};
+use super::{AcceptArgs, NoRollbackArgs, WaitArgs};
 use crate::commands::{Console, no_project_error};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -47,9 +48,14 @@ pub struct DeployArgs {
     supersede: bool,
     #[command(flatten)]
     no_rollback: NoRollbackArgs,
-    /// Show what would be deployed and how, including defaults, without changing anything
+    #[command(flatten)]
+    accept: AcceptArgs,
+    /// Show what would change and how it would be deployed, without changing anything
     #[arg(long)]
     dry_run: bool,
+    /// With --dry-run, also print every setting, including the defaults
+    #[arg(long, requires = "dry_run")]
+    all_settings: bool,
     /// Run the release command without rehearsing it first, even if temps.toml asks for a rehearsal
     #[arg(long)]
     skip_rehearsal: bool,
@@ -87,7 +93,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: DeployArgs) ->
         command.rehearse &= !args.skip_rehearsal;
     }
     if args.dry_run {
-        return dry_run::run(console, &mut job).await;
+        return dry_run::run(console, &mut job, &args).await;
     }
     let client = console.client()?;
     if let Some(rules) = &job.file.spec.preview {
@@ -95,6 +101,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: DeployArgs) ->
     }
     let options = SubmitOptions {
         confirm_mode: console.settings.confirm_mode(args.consent),
+        accept_by: AcceptBy::Flag,
         supersede: args.supersede,
         no_rollback: args.no_rollback.checked(console).await?,
         idempotency_key: &new_idempotency_key(),
@@ -160,11 +167,16 @@ fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Fail
         let path = escape(&directory.path().display().to_string());
         return Err(Failure::usage(format!("there is no directory `{path}`")));
     }
-    if args.image.is_none() {
-        file.spec.commit = current_commit(console, directory.path());
-    }
+    let commit = current_commit(console, directory.path());
+    let origin =
+        commit.as_ref().map(|commit| git::origin(directory.path(), &commit.hash)).unwrap_or_default();
+    let mut accepted = args.accept.accept.clone();
+    accepted.extend(commit.iter().flat_map(|commit| git::accepted_harms(directory.path(), &commit.hash)));
+    // Nothing says that an image was built from the commit that is checked out.
+    file.spec.commit = commit.filter(|_| args.image.is_none());
     let preview = args.preview.then(|| preview_policy(&file)).transpose()?;
-    let mut job = DeployJob::new(directory, project, environment, file, missing_file_path);
+    let mut job = DeployJob::new(directory, project, environment, (file, missing_file_path), origin);
+    job.accepted = accepted;
     job.image.clone_from(&args.image);
     job.rebuild = args.rebuild;
     job.resolve(preview)

@@ -1,17 +1,18 @@
 //! `temps deployments redeploy`: deploys the source of an earlier deployment again.
 
 use temps_core::version::FORMAT_0_17;
-use temps_deploy::outcome::report_no_change;
-use temps_deploy::risks;
+use temps_deploy::review::{AcceptBy, Review};
+use temps_deploy::watch::get_deployment;
 use temps_wire::client::Api;
-use temps_wire::proto::{GetDeploymentRequest, RedeployRequest};
+use temps_wire::proto::{Deployment, RedeployRequest};
 
 use super::super::{Console, parse_deployment_number, versions};
-use super::{NoRollbackArgs, WaitArgs, wait_for_deployment};
+use super::{AcceptArgs, NoRollbackArgs, WaitArgs, report_or_wait};
 use crate::exit::{Code, Failure};
+use crate::screen::escape;
 use crate::settings::ConfirmArgs;
 
-#[derive(Clone, Copy, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  temps deployments redeploy 42\n  temps deployments redeploy 42 -y --detach\n  temps deployments redeploy 42 --rebuild\n\n\
     Deploys the same bundle or image with the current settings and variables. All instances are\n\
@@ -32,6 +33,8 @@ pub struct RedeployArgs {
     waiting: WaitArgs,
     #[command(flatten)]
     no_rollback: NoRollbackArgs,
+    #[command(flatten)]
+    accept: AcceptArgs,
 }
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
@@ -42,21 +45,22 @@ pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Cod
     let no_rollback = args.no_rollback.checked(console).await?;
     let confirm_mode = console.settings.confirm_mode(args.consent);
     let client = console.client()?;
-    console.screen.confirm(&format!("Deploy the source of deployment #{deployment} again?"), confirm_mode)?;
-    let accepted = client.send(&RedeployRequest { deployment, rebuild, no_rollback }, Api::redeploy).await?;
-    let request = GetDeploymentRequest { number: accepted.deployment };
-    let fetch =
-        async || client.send(&request, Api::get_deployment).await.map(|d| d.deployment.unwrap_or_default());
+    let Deployment { project, environment, .. } =
+        get_deployment(&client, deployment).await?.deployment.unwrap_or_default();
+    let mut request =
+        RedeployRequest { deployment, rebuild, no_rollback, accept: args.accept.accept, seen: None };
+    let review = Review::show(
+        &mut console.screen,
+        client.send(&request, Api::compare_redeploy).await,
+        AcceptBy::Flag,
+    )?;
+    let question =
+        format!("Deploy the source of deployment #{deployment} to {project} ({environment}) again?");
+    request.seen = review.confirm(&mut console.screen, &escape(&question), confirm_mode)?;
+    let accepted = client.send(&request, Api::redeploy).await?;
+    review.finish(&mut console.screen, &accepted);
     if rebuild && accepted.no_change {
-        let live = fetch().await?;
         console.screen.note("The tag still names the same image.");
-        return report_no_change(&mut console.screen, &accepted, &live.project, &live.environment);
     }
-    let code = wait_for_deployment(console, &accepted, args.waiting).await?;
-    if code == Code::Success
-        && let Ok(done) = fetch().await
-    {
-        risks::warn_about_risks(&mut console.screen, &client, &done.project, &done.environment).await;
-    }
-    Ok(code)
+    report_or_wait(console, &accepted, (&project, &environment), args.waiting).await
 }

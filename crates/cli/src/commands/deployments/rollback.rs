@@ -2,14 +2,14 @@
 
 use temps_core::text;
 use temps_core::version::FORMAT_0_17;
-use temps_wire::client::{Api, Client};
-use temps_wire::proto::{
-    Deployment, GetDeploymentRequest, ListDeploymentsRequest, RollbackRequest, StatusRequest,
-};
+use temps_deploy::review::{AcceptBy, Review};
+use temps_deploy::screen::ConfirmMode;
+use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::proto::{Deployment, GetDeploymentRequest, ListDeploymentsRequest, RollbackRequest};
 
 use super::super::{Console, parse_deployment_number};
-use super::{WaitArgs, report_no_change, wait_for_deployment};
-use crate::commands::{risks, versions};
+use super::{AcceptArgs, WaitArgs, report_or_wait};
+use crate::commands::versions;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
@@ -22,18 +22,18 @@ pub struct RollbackArgs {
     /// of a different release
     #[arg(long, value_name = "ID|COMMIT", value_parser = parse_target)]
     to: Option<RollbackTarget>,
-    /// Keep the current values of secrets that have been rotated since the release ran. In environments
-    /// created with 0.17 or later, this is the default for values whose deployment has succeeded
+    /// Also keep a secret's new value if its deployment has not succeeded yet
     #[arg(long)]
     keep_secrets: bool,
-    /// Restore the secret values that the release ran with. This is the default in environments created
-    /// before 0.17
+    /// Restore the secret values that the release ran with
     #[arg(long, conflicts_with = "keep_secrets")]
     restore_secrets: bool,
     #[command(flatten)]
     consent: ConfirmArgs,
     #[command(flatten)]
     waiting: WaitArgs,
+    #[command(flatten)]
+    accept: AcceptArgs,
 }
 
 /// The value of `--to`.
@@ -89,7 +89,7 @@ pub(in crate::commands) async fn rollback(
     console: &mut Console,
     args: RollbackArgs,
 ) -> Result<Code, Failure> {
-    let RollbackArgs { target, to, keep_secrets, restore_secrets, consent, waiting } = args;
+    let RollbackArgs { target, to, keep_secrets, restore_secrets, consent, waiting, accept } = args;
     let (project, environment) = (console.project(&target)?, console.environment(&target)?);
     let confirm_mode = console.settings.confirm_mode(consent);
     if keep_secrets {
@@ -104,14 +104,25 @@ pub(in crate::commands) async fn rollback(
         }
         None => None,
     };
-    let number = match target_number {
-        // Look up the default rollback target only if neither `--keep-secrets` nor `--restore-secrets` is
-        // given. With either flag, the cluster may choose a different target than the one in the
-        // environment's status.
-        None if keep_secrets.is_none() => default_target(&client, &project, &environment).await?,
-        number => number,
+    let mut request = RollbackRequest {
+        project,
+        environment,
+        to: target_number,
+        keep_secrets,
+        accept: accept.accept,
+        seen: None,
     };
-    let detail = match number {
+    let comparison = match client.send(&request, Api::compare_rollback).await {
+        // Do not ask about a rollback that is impossible.
+        Err(error @ (ClientError::Invalid { .. } | ClientError::NotFound { .. }))
+            if confirm_mode == ConfirmMode::Prompt =>
+        {
+            return Err(error.into());
+        }
+        result => result,
+    };
+    let review = Review::show(&mut console.screen, comparison, AcceptBy::Flag)?;
+    let detail = match target_number.or(review.comparison().and_then(|comparison| comparison.target)) {
         Some(number) => client.send(&GetDeploymentRequest { number }, Api::get_deployment).await.ok(),
         None => None,
     };
@@ -123,36 +134,13 @@ pub(in crate::commands) async fn rollback(
     if let Some(detail) = detail.filter(|detail| keep_secrets.is_none() && !detail.rotated_secrets.is_empty())
     {
         let names = escape(&detail.rotated_secrets.join(", "));
-        match detail.keeps_secrets {
-            true => console.screen.note(&format!(
-                "The rollback keeps the new value of {names}. To restore the earlier one, add --restore-secrets."
-            )),
-            false => console.screen.warn(&format!(
-                "the rollback restores the earlier value of {names}, which may be revoked; to keep the new one, add --keep-secrets"
-            )),
-        }
+        console.screen.note(&format!("To restore the earlier value of {names}, add --restore-secrets."));
     }
-    console
-        .screen
-        .confirm(&format!("Roll {project} ({environment}) back to {description}?"), confirm_mode)?;
-    let request = RollbackRequest { project, environment, to: target_number, keep_secrets };
-    let response = client.send(&request, Api::rollback).await?;
-    if response.no_change {
-        let code = report_no_change(&mut console.screen, &response, &request.project, &request.environment)?;
-        risks::warn_if_stopped(&mut console.screen, &client, &request.project, &request.environment).await;
-        return Ok(code);
-    }
-    let code = wait_for_deployment(console, &response, waiting).await?;
-    if code == Code::Success {
-        risks::warn_about_risks(&mut console.screen, &client, &request.project, &request.environment).await;
-    }
-    Ok(code)
-}
-
-/// Returns the deployment that a rollback returns to by default.
-async fn default_target(client: &Client, project: &str, environment: &str) -> Result<Option<u64>, Failure> {
-    let request = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };
-    Ok(client.send(&request, Api::status).await?.environments.first().and_then(|e| e.back_to))
+    let question = format!("Roll {} ({}) back to {description}?", request.project, request.environment);
+    request.seen = review.confirm(&mut console.screen, &question, confirm_mode)?;
+    let accepted = client.send(&request, Api::rollback).await?;
+    review.finish(&mut console.screen, &accepted);
+    report_or_wait(console, &accepted, (&request.project, &request.environment), waiting).await
 }
 
 fn describe_release(deployment: &Deployment) -> String {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use temps_core::model::Phase;
 use temps_deploy::outcome::{self, WaitOptions, WaitUntil, follow_and_report};
+use temps_deploy::risks;
 use temps_wire::proto::Accepted;
 
 use crate::commands::{Console, parse_duration};
@@ -59,12 +60,24 @@ pub(super) async fn watch(
     .await
 }
 
-/// Waits for a deployment that was just accepted, unless `--detach` was given.
-pub(in crate::commands) async fn wait_for_deployment(
+/// Waits for a deployment of an environment that was just accepted, unless `--detach` was given. If the request has
+/// changed nothing, says so instead.
+pub(super) async fn report_or_wait(
     console: &mut Console,
     accepted: &Accepted,
+    (project, environment): (&str, &str),
     wait_args: WaitArgs,
 ) -> Result<Code, Failure> {
     let client = console.client()?;
-    outcome::wait(&mut console.screen, &client, accepted, wait_args.into(), None).await
+    if accepted.no_change {
+        let code = outcome::report_no_change(&mut console.screen, accepted, project, environment)?;
+        risks::warn_if_stopped(&mut console.screen, &client, project, environment).await;
+        return Ok(code);
+    }
+    let code = outcome::wait(&mut console.screen, &client, accepted, wait_args.into(), None).await?;
+    // Until a detached deployment has finished, the risks are those of the old release.
+    if code == Code::Success && !wait_args.detach {
+        risks::warn_about_risks(&mut console.screen, &client, project, environment).await;
+    }
+    Ok(code)
 }

@@ -6,7 +6,7 @@ use temps_wire::client::Api;
 use temps_wire::conditions;
 use temps_wire::proto::{Condition, EnvironmentStatus, Node, StatusRequest};
 use temps_wire::states::Standing;
-use temps_wire::wording::{machine, responses};
+use temps_wire::wording::{commit, machine, responses};
 
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
@@ -106,8 +106,12 @@ fn format_node(n: &Node) -> String {
 fn format_environment(e: &EnvironmentStatus) -> String {
     let release = e.release.map_or("no release".to_owned(), |release| format!("r{release}"));
     let mut lines = vec![format!("{} ({})  {release}", escape(&e.project), escape(&e.environment))];
+    lines
+        .extend(e.commit.as_ref().map(|live| format!("  commit: {}", escape(&commit::format_summary(live)))));
     if !e.hosts.is_empty() {
         lines.push(format!("  hosts: {}", escape(&e.hosts.join(", "))));
+    } else if e.private {
+        lines.push("  private: only linked applications can reach it".to_owned());
     }
     if let Some(reason) = &e.outage {
         lines.push(format!("  down: {}", escape(reason)));
@@ -217,6 +221,8 @@ mod tests {
             back_to: None,
             outage: None,
             preview: false,
+            commit: None,
+            private: false,
             risks: Vec::new(),
             waiting: Vec::new(),
             pause: Some("the next one starts in 9s".to_owned()),

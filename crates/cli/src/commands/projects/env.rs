@@ -159,7 +159,7 @@ async fn update(
         remove,
     };
     let (removed, not_set) = partition_existing(console, &request).await?;
-    console.client()?.send(&request, Api::set_variables).await?;
+    let no_change = console.client()?.send(&request, Api::set_variables).await?.no_change;
     let SetVariablesRequest { project, environment, set, .. } = request;
     for (name, value) in &set {
         warn_if_too_large(console, name, value);
@@ -170,11 +170,17 @@ async fn update(
     if console.screen.is_json() {
         let value = json!({
             "project": project, "environment": environment, "set": names, "removed": removed, "not_set": not_set,
+            "no_change": no_change,
         });
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
     }
-    if !names.is_empty() {
+    if no_change && !names.is_empty() {
+        let names = names.join(", ");
+        console.screen.print(&format!(
+            "{project} ({environment}) already has this value of {names}; nothing was changed."
+        ))?;
+    } else if !names.is_empty() {
         console.screen.print(&format!("Set {} for {project} ({environment}).", names.join(", ")))?;
     }
     if !removed.is_empty() {

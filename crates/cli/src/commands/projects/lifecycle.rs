@@ -1,20 +1,17 @@
-//! `temps stop`, `start` and `restart`, and `temps projects rm`.
+//! `temps stop` and `start`, and `temps projects rm`.
 
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::model::Phase;
 use temps_core::version::MACHINES_FORMAT;
 use temps_project::names;
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    Deployment, EnvironmentStatus, GetSettingsRequest, LifecycleChanged, ListDeploymentsRequest,
-    ListProjectsRequest, RedeployRequest, RemainingVolume, RemoveEnvironmentRequest, RemoveProjectRequest,
-    StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
+    EnvironmentStatus, LifecycleChanged, ListProjectsRequest, RemainingVolume, RemoveEnvironmentRequest,
+    RemoveProjectRequest, StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
 };
 
-use crate::commands::deployments::{NoRollbackArgs, WaitArgs, wait_for_deployment};
-use crate::commands::{Console, risks, versions};
+use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
@@ -25,7 +22,8 @@ const MAX_NAMED_LINKS: usize = 10;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Requests in progress finish first; new ones get 503. Domains, variables, settings and volumes are kept.\n\n\
+    after_help = "Requests in progress finish first; new ones get 503. Domains, variables, settings and volumes are kept.\n\
+    A deployment that has not ended, even one in its watch period, is cancelled.\n\n\
     Example:\n  temps stop -p shop -e staging"
 )]
 pub struct StopArgs {
@@ -42,23 +40,6 @@ pub struct StartArgs {
     /// Replace volumes that are missing, or were lost with their node, with empty volumes
     #[arg(long)]
     empty_volumes: bool,
-}
-
-#[derive(Clone, Debug, clap::Args)]
-#[command(
-    after_help = "All instances are replaced as in any deployment, so no request fails. A restart is a new deployment of the same\n\
-    bundle or image, with the current variables and settings. If nothing is live, it repeats the deployment that has failed last.\n\n\
-    Exit codes are the same as for `temps deployments watch`."
-)]
-pub struct RestartArgs {
-    #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    consent: ConfirmArgs,
-    #[command(flatten)]
-    waiting: WaitArgs,
-    #[command(flatten)]
-    no_rollback: NoRollbackArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -87,16 +68,22 @@ pub(in crate::commands) async fn stop(console: &mut Console, args: StopArgs) -> 
     );
     console.screen.confirm(&question, confirm_mode)?;
     let request = StopEnvironmentRequest { project, environment };
-    let no_change = console.client()?.send(&request, Api::stop_environment).await?.no_change;
+    let LifecycleChanged { no_change, cancelled, release, .. } =
+        console.client()?.send(&request, Api::stop_environment).await?;
     let StopEnvironmentRequest { project, environment } = request;
     if console.screen.is_json() {
-        let value = json!({ "project": project, "environment": environment, "stopped": true, "no_change": no_change });
+        let value = json!({ "project": project, "environment": environment, "stopped": true, "no_change": no_change, "cancelled": cancelled, "release": release });
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
     }
     let status =
         if no_change { "is already stopped" } else { "will stop once its in-flight requests have finished" };
     console.screen.print(&format!("{project} ({environment}) {status}."))?;
+    for number in &cancelled {
+        let next =
+            release.map_or("there is no release to start".to_owned(), |id| format!("a start runs r{id}"));
+        console.screen.print(&format!("Deployment #{number} was cancelled; {next}."))?;
+    }
     console.screen.note(&format!("Start it again with  temps start -p {project} -e {environment}"));
     Ok(Code::Success)
 }
@@ -119,47 +106,6 @@ pub(in crate::commands) async fn start(console: &mut Console, args: StartArgs) -
     Ok(Code::Success)
 }
 
-pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
-    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
-    let confirm_mode = console.settings.confirm_mode(args.consent);
-    let no_rollback = args.no_rollback.checked(console).await?;
-    let client = console.client()?;
-    let request = GetSettingsRequest { project, environment };
-    let current_deployment = client.send(&request, Api::get_settings).await?.deployment;
-    let GetSettingsRequest { project, environment } = request;
-    let request =
-        ListDeploymentsRequest { project: project.clone(), environment: environment.clone(), limit: 1 };
-    let newest = client.send(&request, Api::list_deployments).await?.deployments.into_iter().next();
-    let failed = newest.filter(|d| matches!(d.phase(), Some(Phase::Failed | Phase::RolledBack)));
-    let (deployment, question) = match (current_deployment, failed) {
-        (Some(current), failed) => {
-            if let Some(Deployment { number, .. }) = failed.filter(|d| d.number != current) {
-                console.screen.note(&format!(
-                    "This restarts the live release. To try the failed one again:  temps deployments redeploy {number}"
-                ));
-            }
-            (current, format!("Restart all instances of {project} ({environment})?"))
-        }
-        (None, Some(Deployment { number, .. })) => {
-            console.screen.note(&format!("Nothing is live, so this repeats deployment #{number}."));
-            (number, format!("Deploy its source to {project} ({environment}) again?"))
-        }
-        (None, None) => {
-            return Err(Failure::other(format!("{project} ({environment}) has no release to restart"))
-                .help("deploy a release with `temps deploy`"));
-        }
-    };
-    console.screen.confirm(&question, confirm_mode)?;
-    let accepted =
-        client.send(&RedeployRequest { deployment, rebuild: false, no_rollback }, Api::redeploy).await?;
-    let code = wait_for_deployment(console, &accepted, args.waiting).await?;
-    // Until a detached restart has finished, the risks are those of the old release.
-    if code == Code::Success && !args.waiting.detach {
-        risks::warn_about_risks(&mut console.screen, &client, &project, &environment).await;
-    }
-    Ok(code)
-}
-
 pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Code, Failure> {
     let RemoveArgs { project, environment, consent } = args;
     names::check("project", &project).map_err(Failure::usage)?;
@@ -178,7 +124,7 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
         false => console.screen.confirm(&question, confirm_mode)?,
     }
     let client = console.client()?;
-    let LifecycleChanged { no_change, volumes, references } = match &environment {
+    let LifecycleChanged { no_change, volumes, references, .. } = match &environment {
         Some(environment) => {
             let request =
                 RemoveEnvironmentRequest { project: project.clone(), environment: environment.clone() };

@@ -41,15 +41,19 @@ pub(in crate::commands) async fn run(console: &mut Console, args: ScaleArgs) -> 
         environment: console.environment(&args.target)?,
         instances,
     };
-    console.client()?.send(&request, Api::scale).await?;
+    let no_change = console.client()?.send(&request, Api::scale).await?.no_change;
     let ScaleRequest { project, environment, instances } = request;
     if console.screen.is_json() {
         console
             .screen
-            .print_json(&json!({ "project": project, "environment": environment, "instances": instances }))?;
+            .print_json(&json!({ "project": project, "environment": environment, "instances": instances, "no_change": no_change }))?;
     } else {
         let counts: Vec<String> = args.wanted.iter().map(|(process, n)| format!("{process}={n}")).collect();
-        console.screen.print(&format!("Scaling {project} ({environment}) to {}.", counts.join(" ")))?;
+        let counts = counts.join(" ");
+        console.screen.print(&match no_change {
+            true => format!("{project} ({environment}) already has {counts}; nothing was changed."),
+            false => format!("Scaling {project} ({environment}) to {counts}."),
+        })?;
     }
     Ok(Code::Success)
 }

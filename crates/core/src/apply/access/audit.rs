@@ -202,7 +202,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
             project_action("deploy", project, target_label(project, environment) + suffix)
         }
-        Command::Rollback { project, environment, to, secrets } => {
+        Command::Rollback { project, environment, to, secrets, .. } => {
             let target = to.map_or_else(String::new, |target| format!(" to {}", target.0));
             let suffix = match secrets {
                 Some(RotatedSecrets::Keep) => ", keeping rotated secrets",
@@ -211,7 +211,11 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             };
             project_action("rollback", project, target_label(project, environment) + &target + suffix)
         }
-        Command::Redeploy { deployment, no_rollback } => match deployment_target(state, *deployment) {
+        Command::Restart { project, environment, no_rollback, .. } => {
+            let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
+            project_action("restart", project, target_label(project, environment) + suffix)
+        }
+        Command::Redeploy { deployment, no_rollback, .. } => match deployment_target(state, *deployment) {
             Some((project, label)) => {
                 let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
                 project_action("redeploy", project, format!("{label} as {}{suffix}", deployment.0))

@@ -11,9 +11,9 @@ use crate::command::{Outcome, Rejection, Resource};
 use crate::derived::{self, Site};
 use crate::legacy_defaults::{self, Target};
 use crate::model::{
-    Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus, EventKind,
-    Maintenance, Phase, Project, ProjectId, Release, ReleaseId, ReleaseVerdict, Settings, Source, Spec,
-    Variables,
+    Commit, Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus,
+    EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, ReleaseVerdict, Settings, Source,
+    Spec, Variables,
 };
 use crate::rollout::schema;
 use crate::routing::{address, shared_hosts};
@@ -157,6 +157,7 @@ impl ApplyContext<'_> {
         });
         if let Some((environment, duplicate)) = duplicate {
             self.update_overridden(duplicate, overridden);
+            self.record_later_commit(duplicate, spec.commit.as_ref());
             self.retry_certificates_of(environment);
             self.record_preview_deploy(environment, &spec);
             return Ok(Outcome::NoChange(Resource::Deployment(duplicate)));
@@ -195,6 +196,18 @@ impl ApplyContext<'_> {
             DeploymentKind::Deploy,
             supersede,
         ))))
+    }
+
+    /// Notes that a deployment's release also has the content of a later commit, such as one that reverts a
+    /// change. The commits between the two then count as older than the release.
+    fn record_later_commit(&mut self, id: DeploymentId, later: Option<&Commit>) -> Option<()> {
+        let (later, release) = (later?, self.state.deployments.get(&id)?.to);
+        let stored = self.state.releases.get(&release)?.spec.commit.as_ref()?;
+        if stored.is_older_than(later) {
+            let commit = Commit { time: later.time, ancestors: later.ancestors.clone(), ..stored.clone() };
+            Arc::make_mut(&mut self.state.releases.get_mut(&release)?.spec).commit = Some(commit);
+        }
+        Some(())
     }
 
     /// Rejects a release whose database schema is incompatible with the running application. The check is

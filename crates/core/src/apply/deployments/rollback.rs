@@ -6,9 +6,9 @@ use crate::apply::{ApplyContext, ApplyResult, invalid};
 use crate::command::{Outcome, Rejection, Resource};
 use crate::model::{
     Deployment, DeploymentId, DeploymentKind, EventKind, Phase, Release, ReleaseId, ReleaseVerdict,
-    RotatedSecrets, TargetEvent, Variables,
+    RotatedSecrets,
 };
-use crate::rollout::{schema, values};
+use crate::rollout::{kept, schema};
 use crate::routing::{moved_domains, shared_hosts};
 
 impl ApplyContext<'_> {
@@ -90,50 +90,46 @@ impl ApplyContext<'_> {
             )));
         };
         // If the target is the current deployment, use the current release instead of the deployment's `to`.
-        // The two differ if the current release is a copy with newer secrets.
+        // The two differ if the current release is a copy with what an earlier rollback has kept.
         let release = current
             .filter(|_| Some(target) == current_deployment && !leaves_copy)
             .or_else(|| self.state.deployments.get(&target).map(|d| d.to))
             .ok_or_else(|| crate::apply::not_found(format!("deployment {target}")))?;
-        self.check_shared_paths(project, release)?;
-        let kept = match (self.state.releases.get(&release), secrets.unwrap_or(env.rotated_secrets())) {
-            (Some(original), RotatedSecrets::Keep) if secrets.is_some() => {
-                values::newest_secrets(self.state, env, original)
-            }
-            (Some(original), RotatedSecrets::Keep) => {
-                values::rotated_secrets(self.state, env, original, None)
-            }
-            (None, _) | (_, RotatedSecrets::Restore) => Variables::new(),
-        };
+        let keeps_domains = self.format.rolls_back_only_code();
+        if !keeps_domains {
+            self.check_shared_paths(project, release)?;
+        }
         let original = release;
-        let release = self.with_secrets(original, &kept, current);
-        if Some(release) == current && !kept.is_empty() && !in_progress && !is_rejected {
+        let copy = self
+            .state
+            .releases
+            .get(&original)
+            .and_then(|to| kept::after_request(self.state, env, to, secrets));
+        let (release, is_copy) = match copy {
+            None => (original, false),
+            Some(copy) => match self.state.release(current).filter(|current| current.is_equivalent(&copy)) {
+                Some(current) => (current.id, true),
+                None => (
+                    self.new_release(Release { verdict: ReleaseVerdict::Unproven, copy_of: None, ..copy }),
+                    true,
+                ),
+            },
+        };
+        if Some(release) == current && is_copy && !in_progress && !is_rejected {
             return Ok(Outcome::NoChange(Resource::Deployment(current_deployment.unwrap_or(target))));
         }
-        let (release, names) = self.without_moved_domains(release);
+        let (release, names) =
+            if keeps_domains { (release, Vec::new()) } else { self.without_moved_domains(release) };
         let rollback_id = self.queue_deployment(id, release, DeploymentKind::Rollback { target }, true);
-        if let Some(rollback) = self.state.deployments.get_mut(&rollback_id).filter(|_| !kept.is_empty()) {
-            rollback.keeps_secrets = Some(release) != current;
-            let event = TargetEvent::LinksKept { original, release, names: kept.into_keys().collect() };
-            self.emit_target_event(Some(rollback_id), Some(id), event);
+        if let Some(rollback) = self.state.deployments.get_mut(&rollback_id).filter(|_| is_copy) {
+            rollback.runs_copy = Some(release) != current;
+            self.report_kept(original, release, Some(rollback_id));
         }
         self.reject_others(id, release, rollback_id);
         if !names.is_empty() {
             self.emit(Some(rollback_id), Some(id), EventKind::DomainsSkipped { names });
         }
         Ok(Outcome::Done(Resource::Deployment(rollback_id)))
-    }
-
-    /// Returns a release that equals release `id`, except that it has the variable values in `kept`. Returns
-    /// `id` itself if `kept` is empty. Otherwise it reuses the current release if that matches, or creates a
-    /// new release.
-    fn with_secrets(&mut self, id: ReleaseId, kept: &Variables, current: Option<ReleaseId>) -> ReleaseId {
-        let Some(original) = self.state.releases.get(&id).filter(|_| !kept.is_empty()) else { return id };
-        let copy = values::copy_with(original, kept);
-        match self.state.release(current).filter(|current| current.is_equivalent(&copy)) {
-            Some(current) => current.id,
-            None => self.new_release(Release { verdict: ReleaseVerdict::Unproven, copy_of: None, ..copy }),
-        }
     }
 
     /// Rejects a rollback if the release needs a path on a shared host that another project now serves. The

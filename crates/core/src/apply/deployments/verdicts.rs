@@ -8,7 +8,7 @@ use crate::model::{
     Cause, Deployment, DeploymentId, EnvironmentId, EventKind, Evidence, Millis, Phase, Probation, Release,
     ReleaseId, ReleaseVerdict, SmallMap, TargetChange, TargetEvent,
 };
-use crate::rollout::values;
+use crate::rollout::{kept, values};
 
 /// Maximum number of fallback releases in a probation. The limit keeps a series of failed deployments from
 /// retaining ever more releases.
@@ -81,7 +81,7 @@ impl ApplyContext<'_> {
         // example because a newer deployment superseded it.
         let is_abandoned = self.state.verdict(from) == ReleaseVerdict::Unproven
             && active.is_some_and(|d| d.to == from && !d.is_rollback() && d.watch_until.is_none());
-        let target = self.with_values_of(from, to, deployment).unwrap_or(to);
+        let target = self.copy_for_rollback(from, to, deployment).unwrap_or(to);
         self.begin_probation(id, target, failed_deployment)?;
         let probation = self.state.environments.get_mut(&id)?.probation.as_mut()?;
         probation.alternatives.retain(|other| ![from, to].contains(other));
@@ -178,10 +178,9 @@ impl ApplyContext<'_> {
         self.extend_probation(id)
     }
 
-    /// Prepares a rollback from release `from` to release `to`. Creates a copy of `to` with the current
-    /// database URLs and rotated secrets, because a rollback must not revert them. Returns `None` if `to` can
-    /// run unchanged.
-    fn with_values_of(
+    /// Prepares a rollback from release `from` to release `to`. Creates a copy of `to` with what a rollback keeps.
+    /// Returns `None` if `to` can run unchanged.
+    fn copy_for_rollback(
         &mut self,
         from: ReleaseId,
         to: ReleaseId,
@@ -189,15 +188,33 @@ impl ApplyContext<'_> {
     ) -> Option<ReleaseId> {
         let (left, target) = (self.state.releases.get(&from)?, self.state.releases.get(&to)?);
         let environment = self.state.environments.get(&target.environment)?;
-        let kept = values::to_keep(self.state, environment, left, target);
-        if kept.is_empty() {
-            return None;
-        }
-        let (id, names) = (environment.id, kept.keys().cloned().collect());
-        let copy = Release { copy_of: Some(target.origin()), ..values::copy_with(target, &kept) };
-        let release = self.new_release(copy);
-        self.emit_target_event(deployment, Some(id), TargetEvent::LinksKept { original: to, release, names });
+        let copy = kept::after_failure(self.state, environment, left, target)?;
+        let release = self.new_release(Release { copy_of: Some(target.origin()), ..copy });
+        self.report_kept(to, release, deployment);
         Some(release)
+    }
+
+    /// Says in the timeline what `release`, the copy that a rollback runs, does not take from `original`.
+    pub(in crate::apply) fn report_kept(
+        &mut self,
+        original: ReleaseId,
+        release: ReleaseId,
+        deployment: Option<DeploymentId>,
+    ) -> Option<()> {
+        let (to, copy) = (self.state.releases.get(&original)?, self.state.releases.get(&release)?);
+        let (environment, names, settings) =
+            (Some(to.environment), values::changed_names(to, copy), kept::setting_names(to, copy));
+        if !names.is_empty() {
+            self.emit_target_event(
+                deployment,
+                environment,
+                TargetEvent::LinksKept { original, release, names },
+            );
+        }
+        if !settings.is_empty() {
+            self.emit_target_event(deployment, environment, TargetEvent::SettingsKept { names: settings });
+        }
+        Some(())
     }
 
     pub(in crate::apply) fn report_restored_values(

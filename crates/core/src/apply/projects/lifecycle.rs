@@ -7,9 +7,10 @@ use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchange
 use crate::command::{Lifecycle, Rejection};
 use crate::model::{
     Cause, Deployment, Environment, EnvironmentId, EnvironmentStatus, EventKind, Instance, NodeId, Phase,
-    TaskFailure,
+    TargetChange, TargetEvent, TaskFailure,
 };
 use crate::nodes::outage;
+use crate::rollout::schema;
 use crate::routing::domains;
 
 impl ApplyContext<'_> {
@@ -41,7 +42,8 @@ impl ApplyContext<'_> {
             return if self.keep_stopped_after_recovery(id) { done() } else { unchanged() };
         }
         self.check_no_release_command(id)?;
-        self.end_deployments(id);
+        self.undo_watched_deployment(id);
+        self.cancel_deployments(id);
         self.set_status(id, EnvironmentStatus::Stopped);
         self.emit(None, Some(id), EventKind::Stopped { actor: self.actor.to_owned() });
         done()
@@ -95,7 +97,7 @@ impl ApplyContext<'_> {
             if let Some(set) = self.state.volumes.get_mut(&id) {
                 set.is_stopped_by_loss = true;
             }
-            self.end_deployments(id);
+            self.cancel_deployments(id);
             self.set_status(id, EnvironmentStatus::Stopped);
             self.emit(None, Some(id), EventKind::Stopped { actor: self.actor.to_owned() });
         }
@@ -128,7 +130,7 @@ impl ApplyContext<'_> {
             self.check_no_release_command(*id)?;
         }
         for id in ids {
-            self.end_deployments(id);
+            self.cancel_deployments(id);
             self.set_status(id, removing_status);
         }
         self.prune_repositories();
@@ -210,6 +212,42 @@ impl ApplyContext<'_> {
         Err(Rejection::Conflict {
             reason: format!("deployment {} has an unfinished release command; {advice}", deployment.id),
         })
+    }
+
+    /// Cancels the deployment that is being watched, and makes the previous release the one to start. Leaves a
+    /// deployment alone if going back is known not to help, or was ruled out.
+    fn undo_watched_deployment(&mut self, id: EnvironmentId) -> Option<()> {
+        let watched =
+            self.state.watched_deployment(id).filter(|_| self.format.cancels_watched_deployments())?;
+        let previous = self.state.release(watched.from).filter(|r| !r.verdict.is_bad())?;
+        let is_compatible = schema::is_compatible(self.state.environments.get(&id)?, previous);
+        if watched.cancelled_by.is_none() && (watched.is_rollback() || watched.no_rollback || !is_compatible)
+        {
+            return None;
+        }
+        let (deployment, release, previous) = (watched.id, watched.to, previous.id);
+        let cause = Cause::Cancelled { actor: self.actor.to_owned() };
+        self.reject_deployment(deployment);
+        self.retarget(release, previous, TargetChange::Rollback, &cause);
+        self.state.deployments.get_mut(&deployment)?.cause.get_or_insert(Box::new(cause));
+        self.end_deployment(deployment, Phase::Cancelled);
+        Some(())
+    }
+
+    /// Cancels the unfinished deployments of an environment that stops. A release that is being watched stays the
+    /// one to start, and is then watched again.
+    fn cancel_deployments(&mut self, id: EnvironmentId) {
+        let watched = self.state.watched_deployment(id).filter(|_| self.format.cancels_watched_deployments());
+        if let Some(watched) = watched.map(|d| d.id).and_then(|id| self.state.deployments.get_mut(&id)) {
+            watched.is_kept = true;
+            watched.cause.get_or_insert(Box::new(Cause::Cancelled { actor: self.actor.to_owned() }));
+            let deployment = watched.id;
+            let event = TargetEvent::ReleaseKept { release: watched.to, no_rollback: watched.no_rollback };
+            self.emit_target_event(Some(deployment), Some(id), event);
+            self.make_current(deployment);
+            self.end_deployment(deployment, Phase::Cancelled);
+        }
+        self.end_deployments(id);
     }
 
     /// Ends the environment's unfinished deployments. A deployment in the `Watching` phase is marked as

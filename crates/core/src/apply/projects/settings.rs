@@ -1,15 +1,10 @@
-//! Per-environment settings that override `temps.toml`, and redeploying with the current configuration.
+//! Per-environment settings that override `temps.toml`.
 
-use std::sync::Arc;
-
-use super::{previews, secrets};
-use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
-use crate::command::{Outcome, Rejection, Resource, SettingsChange};
-use crate::derived::Site;
+use crate::apply::{ApplyContext, ApplyResult, done, invalid, unchanged, validate};
+use crate::command::{Rejection, SettingsChange};
 use crate::model::{
-    Artifact, CanaryStep, Deployment, DeploymentId, DeploymentKind, Environment, EventKind, Millis,
-    OverriddenValues, Phase, Release, ReleaseId, ReleaseVerdict, Setting, Settings, SettingsChanged, Source,
-    Spec, Strategy, Value,
+    CanaryStep, DeploymentId, Environment, EventKind, Millis, OverriddenValues, Release, Setting, Settings,
+    SettingsChanged, Spec, Strategy, Value,
 };
 
 impl ApplyContext<'_> {
@@ -86,111 +81,6 @@ impl ApplyContext<'_> {
         if let Some(release) = release.and_then(|id| self.state.releases.get_mut(&id)) {
             release.overridden = overridden;
         }
-    }
-
-    pub(in crate::apply) fn redeploy(&mut self, id: DeploymentId) -> ApplyResult {
-        let not_found_error = || not_found(format!("deployment {id}"));
-        let deployment = self.state.deployments.get(&id).ok_or_else(not_found_error)?;
-        let release = self.state.releases.get(&deployment.to).ok_or_else(not_found_error)?;
-        let env = self.state.environments.get(&deployment.environment).ok_or_else(not_found_error)?;
-        let project = self.state.projects.get(&env.project).ok_or_else(not_found_error)?;
-        self.check_not_removing(&project.name, &env.name)?;
-        let artifact = self.reusable_artifact(deployment, release)?;
-        let layers = self.config_layers(&project.name, &env.name, &release.spec);
-        let (spec, overridden) =
-            self.with_settings(&previews::merge_settings(&layers), &release.file_spec())?;
-        let source = match artifact {
-            Some(_) => release.source.clone(),
-            None => release.source.with_last_rebuild(self.state.last_rebuild(env.id)),
-        };
-        self.check_hosts(&project.name, &env.name, &spec)?;
-        match &artifact {
-            // The artifact is reused, so no extra disk space is needed.
-            Some(_) => self.check_placement(Some(env), &source, &spec)?,
-            None => self.check_nodes(Some(env), &source, &spec)?,
-        }
-        self.check_schema(Some(env), &spec)?;
-        let (variables, files) = secrets::resolve_values(&spec, &layers);
-        validate::check_basic_auth(&spec, &variables, self.format)?;
-        let site = Site { state: self.state, environment: Some(env), spec: &spec };
-        secrets::check_derived_variables(site, (&project.name, &env.name), [&variables, &files])?;
-        // Store no address digest if the reused image was built with outdated public addresses. The missing
-        // digest makes the next `temps deploy` rebuild the image.
-        let is_stale = artifact.is_some() && secrets::has_stale_build_addresses(self.state, release);
-        let address_digest = self.address_digest(env.id, &spec).filter(|_| !is_stale);
-        let environment = env.id;
-        let release = Release {
-            id: ReleaseId(0),
-            environment,
-            source,
-            artifact,
-            spec: Arc::new(spec),
-            overridden,
-            variables,
-            files,
-            created_at: 0,
-            verdict: ReleaseVerdict::Unproven,
-            copy_of: None,
-            address_digest,
-        };
-        // A repeated request returns the existing deployment.
-        let deployment =
-            self.state.queued_deployment(environment).or_else(|| self.state.active_deployment(environment));
-        if let Some(deployment) = deployment.filter(|d| {
-            d.kind == DeploymentKind::Deploy && d.cancelled_by.is_none() && d.phase != Phase::Reverting
-        }) && self
-            .state
-            .releases
-            .get(&deployment.to)
-            .is_some_and(|r| r.is_equivalent(&release) && r.address_digest == release.address_digest)
-        {
-            return Ok(Outcome::NoChange(Resource::Deployment(deployment.id)));
-        }
-        self.record_preview_deploy(environment, &release.spec);
-        let release = self.new_release(release);
-        Ok(Outcome::Done(Resource::Deployment(self.queue_deployment(
-            environment,
-            release,
-            DeploymentKind::Deploy,
-            false,
-        ))))
-    }
-
-    /// Returns the release's artifact if it can be reused, or `None` if it must be rebuilt.
-    fn reusable_artifact(
-        &self,
-        deployment: &Deployment,
-        release: &Release,
-    ) -> Result<Option<Artifact>, Rejection> {
-        let is_outdated = self.format.rebuilds_for_changed_secrets()
-            && secrets::has_stale_build_secrets(self.state, release);
-        let is_stored = |file: &Artifact| self.state.up_nodes().any(|n| n.artifacts.contains(&file.digest));
-        let (can_rebuild, hint) = match &release.source {
-            Source::Bundle { .. } => (false, "`temps deploy` in the project's directory".to_owned()),
-            Source::Build { context, .. } => {
-                (is_stored(context), "`temps deploy` in the project's directory".to_owned())
-            }
-            Source::Image { reference, node, .. } => {
-                (self.state.up_nodes().any(|n| n.id == *node), format!("`temps deploy --image {reference}`"))
-            }
-        };
-        let has_new_addresses = can_rebuild && secrets::has_stale_build_addresses(self.state, release);
-        if !is_outdated && !has_new_addresses && self.state.can_start(release.id) {
-            return Ok(release.artifact.clone());
-        }
-        if can_rebuild {
-            return Ok(None);
-        }
-        if is_outdated {
-            return Err(invalid(format!(
-                "a build secret has changed, and the source of deployment {} is no longer stored; use {hint}",
-                deployment.id
-            )));
-        }
-        Err(invalid(format!(
-            "the artifact of deployment {} is no longer stored on any live node, so the release cannot be redeployed; use {hint}",
-            deployment.id
-        )))
     }
 
     /// Returns the release being deployed to the environment, or the current release if there is none.

@@ -95,8 +95,10 @@ impl ApplyContext<'_> {
     }
 }
 
+/// Whether the environment has a release that serves, or is about to serve, at its default address.
 fn has_routes(state: &ClusterState, environment: &Environment) -> bool {
-    environment.current.is_some() || state.open_deployments_of(environment.id).next().is_some()
+    let releases = state.open_deployments_of(environment.id).map(|d| d.to).chain(environment.current);
+    releases.filter_map(|id| state.releases.get(&id)).any(|release| !release.spec.routes.is_private())
 }
 
 fn check_can_have_subdomains(name: &str) -> Result<(), Rejection> {

@@ -88,12 +88,14 @@ fn records_each_requested_change_once() {
         "person anna - | deployment cancel | - | #7 | refusedthere is no deployment #7"
     );
     cluster.write_ok(Command::Liveness { lost: vec![], returned: vec![NodeId(1)] });
-    cluster.write_as("ann", Command::Redeploy { deployment: DeploymentId(1), no_rollback: false });
+    cluster
+        .write_as("ann", Command::Redeploy { deployment: DeploymentId(1), no_rollback: false, basis: None });
     assert_eq!(
         cluster.newest_audit_line(),
         "token ann - | redeploy | shop | shop (production) as 1 #2 | done"
     );
-    cluster.write_as("ann", Command::Redeploy { deployment: DeploymentId(7), no_rollback: false });
+    cluster
+        .write_as("ann", Command::Redeploy { deployment: DeploymentId(7), no_rollback: false, basis: None });
     assert_eq!(
         cluster.newest_audit_line(),
         "token ann - | redeploy | - | #7 | refusedthere is no deployment #7"

@@ -10,7 +10,7 @@ fn spec_with_commit(hash: &str, subject: &str) -> Spec {
         subject: subject.to_owned(),
         author: "Ann".to_owned(),
         reference: "main".to_owned(),
-        dirty: false,
+        ..Commit::default()
     };
     Spec { commit: Some(commit), ..spec() }
 }

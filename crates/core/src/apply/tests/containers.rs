@@ -41,6 +41,7 @@ fn deploy_source(source: Source, spec: Spec) -> Command {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 

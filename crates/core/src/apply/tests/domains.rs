@@ -106,6 +106,7 @@ fn domain_belongs_to_one_environment() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     });
     assert!(reason.contains("belongs to project \"shop\""), "{reason}");
     for (name, expected) in
@@ -322,6 +323,7 @@ fn wildcard_certificate_enables_https_redirect_only_for_its_environment() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     });
     let table = routes(&cluster.state, NodeId(1));
     let redirects = |host: &str| table.routes.iter().any(|r| r.redirect && r.hosts.iter().any(|h| h == host));

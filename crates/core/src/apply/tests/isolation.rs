@@ -166,7 +166,7 @@ fn redeploy_rebuilds_after_build_secret_changes() {
     let release = cluster.state.deployments[&deployment].to;
     cluster.state.releases.get_mut(&release).unwrap().artifact = Some(context);
     propose(&mut cluster, "ann", set_secret("production", "two", &[])).unwrap();
-    propose(&mut cluster, "ann", Command::Redeploy { deployment, no_rollback: false }).unwrap();
+    propose(&mut cluster, "ann", Command::Redeploy { deployment, no_rollback: false, basis: None }).unwrap();
     assert_eq!(
         cluster.state.releases.last().unwrap().artifact,
         None,

@@ -20,6 +20,7 @@ pub(super) fn deploy_to(project: &str, environment: &str) -> Command {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 
@@ -71,6 +72,7 @@ fn rollback_skips_domains_owned_by_others() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     };
     cluster.succeed(deploy_newsite(source));
     cluster.succeed(rollback(Some(first.0)));

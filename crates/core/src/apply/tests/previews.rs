@@ -28,6 +28,7 @@ pub(super) fn deploy_preview(branch: &str, pull_request: Option<u64>) -> Command
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }
 }
 

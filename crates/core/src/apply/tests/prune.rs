@@ -52,6 +52,7 @@ fn deploy_to(environment: &str, digest: char) -> Command {
             supersede,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         },
         other => other,
     }

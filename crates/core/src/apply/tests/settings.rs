@@ -34,7 +34,7 @@ fn set_raw(setting: Setting, value: Value) -> Command {
 }
 
 fn redeploy(deployment: DeploymentId) -> Command {
-    Command::Redeploy { deployment, no_rollback: false }
+    Command::Redeploy { deployment, no_rollback: false, basis: None }
 }
 
 fn health_spec(path: &str) -> Spec {
@@ -282,6 +282,7 @@ fn stored_image_is_not_rebuilt() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     }) else {
         panic!("no deployment")
     };
@@ -310,7 +311,8 @@ fn dry_run_lists_setting_overrides() {
     cluster.succeed(deploy('a', spec()));
     cluster.write_ok(set_settings(&["health.path=/up"], &[]));
     let source = Source::Bundle { bundle: Artifact::bundle("b".repeat(64), 1) };
-    let result = simulate(&cluster.state, 0, "ann", "shop", "production", &source, &spec()).unwrap();
+    let result =
+        simulate(&cluster.state, 0, "ann", crate::command::Command::deploy_shop(&source, &spec())).unwrap();
     let overrides: Vec<_> =
         result.overrides.into_iter().map(|i| (i.setting, i.value, i.file_value)).collect();
     assert_eq!(overrides, [(Setting::HealthPath, "/up".to_owned(), Some("/".to_owned()))]);

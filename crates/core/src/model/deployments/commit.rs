@@ -14,6 +14,13 @@ pub struct Commit {
     /// Whether the deployed source had uncommitted changes.
     #[serde(rename = "changed", default, skip_serializing_if = "std::ops::Not::not")]
     pub dirty: bool,
+    /// The committer's time in Unix seconds, which even a clone of depth 1 has. If a later commit with the same
+    /// content was deployed, this is that commit's time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<u64>,
+    /// Abbreviated hashes of the nearest ancestors. They order commits whose times are equal or wrong.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<String>,
 }
 
 /// Abbreviates a commit hash to seven characters.
@@ -23,6 +30,24 @@ pub fn short_hash(hash: &str) -> &str {
 }
 
 impl Commit {
+    pub const MAX_ANCESTORS: usize = 16;
+    /// Length of the hashes in `ancestors`.
+    pub const ANCESTOR_LEN: usize = 12;
+
+    /// Whether this commit is known to come before `other`.
+    #[must_use]
+    pub fn is_older_than(&self, other: &Self) -> bool {
+        let follows = |a: &Self, b: &Self| a.ancestors.iter().any(|prefix| b.hash.starts_with(prefix));
+        let is_earlier = self.time.zip(other.time).is_some_and(|(own, other)| own < other);
+        self.hash != other.hash && (follows(other, self) || is_earlier && !follows(self, other))
+    }
+
+    /// Returns the commit as log formats before 23 store it.
+    #[must_use]
+    pub fn without_order(self) -> Self {
+        Self { time: None, ancestors: Vec::new(), ..self }
+    }
+
     #[must_use]
     pub fn short_hash(&self) -> &str {
         short_hash(&self.hash)

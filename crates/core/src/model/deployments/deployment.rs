@@ -213,10 +213,9 @@ pub struct Deployment {
     /// Whether an operator has promoted the deployment, which ends its watch period early.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub is_promoted: bool,
-    /// Whether this rollback keeps the current values of rotated secrets. If so, `to` is a copy of the target
-    /// release that contains those values.
-    #[serde(default, skip_serializing_if = "crate::model::is_default")]
-    pub keeps_secrets: bool,
+    /// Whether this is a rollback whose release `to` is a copy of its target's, with what a rollback keeps.
+    #[serde(rename = "keeps_secrets", default, skip_serializing_if = "crate::model::is_default")]
+    pub runs_copy: bool,
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub incidents: crate::model::Incidents,
     /// The pending request for the edges' final traffic counts. The deployment waits for those counts before
@@ -329,7 +328,7 @@ impl Deployment {
             is_kept: false,
             no_rollback: false,
             is_promoted: false,
-            keeps_secrets: false,
+            runs_copy: false,
             incidents: crate::model::Incidents::default(),
             final_reports: None,
             uncounted_nodes: BTreeSet::new(),

@@ -287,7 +287,8 @@ impl Release {
         self.has_config(&other.source, &other.spec, (&other.variables, &other.files))
     }
 
-    /// Returns whether the release has this source, spec, variables and files. The commit is ignored.
+    /// Returns whether the release has this source, spec, variables and files. The commit and the origin are
+    /// ignored.
     #[must_use]
     pub fn has_config(
         &self,
@@ -295,7 +296,8 @@ impl Release {
         spec: &Spec,
         variables_and_files: (&Variables, &Variables),
     ) -> bool {
-        let spec = Spec { commit: self.spec.commit.clone(), ..spec.clone() };
+        let spec =
+            Spec { commit: self.spec.commit.clone(), origin: self.spec.origin.clone(), ..spec.clone() };
         self.source.is_same(source)
             && *self.spec == spec
             && (&self.variables, &self.files) == variables_and_files

@@ -10,6 +10,7 @@ use super::container::{ContainerOptions, InjectedFiles};
 use super::job::{JobSpec, job_of_process};
 use super::preview::PreviewRules;
 use crate::model::deployments::commit::Commit;
+use crate::model::deployments::origin::Origin;
 use crate::model::id::Millis;
 use crate::model::redacted::Redacted;
 use crate::model::routing::archive::AssetRules;
@@ -76,6 +77,9 @@ pub struct Spec {
     /// `None` without a `[backup]` section.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupRules>,
+    /// Releases that differ only in this field count as identical.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<Origin>>,
 }
 
 /// One process of a release, for example `web`.

@@ -17,6 +17,17 @@ pub struct RouteRules {
     pub hsts: Option<u64>,
     #[serde(default, skip_serializing_if = "RouteOptions::is_none")]
     pub options: RouteOptions,
+    /// Whether the environment has its default address under the cluster's domain. In a request, `None` leaves the
+    /// choice to the cluster. A stored release has either `Some(false)` or `None`, which means that it is public.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub public: Option<bool>,
+}
+
+impl RouteRules {
+    #[must_use]
+    pub fn is_private(&self) -> bool {
+        self.public == Some(false)
+    }
 }
 
 /// Optional processing that edges apply before forwarding a request to an instance.
@@ -87,6 +98,7 @@ impl Default for RouteRules {
             https: Https::Redirect,
             hsts: None,
             options: RouteOptions::default(),
+            public: None,
         }
     }
 }

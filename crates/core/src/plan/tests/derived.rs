@@ -73,7 +73,7 @@ fn addresses_follow_domains_and_certificates_without_a_restart() {
     assert_eq!(task.variables["D"].0, "https://shop.example https://shop.example,http://shop.localhost");
     assert_eq!(task.host, "shop.localhost", "the running instance may refuse the new domain");
     assert_eq!(cluster.plan(), [""; 0]);
-    cluster.write(Command::Redeploy { deployment: DeploymentId(1), no_rollback: false });
+    cluster.write(Command::Redeploy { deployment: DeploymentId(1), no_rollback: false, basis: None });
     assert_eq!(cluster.state.deployments.len(), 2, "a restart during the watch period is no repetition");
 }
 

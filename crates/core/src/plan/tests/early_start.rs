@@ -142,6 +142,7 @@ fn stages_add_up_to_the_time_until_live() {
         supersede: false,
         upload_time: Some(300),
         no_rollback: false,
+        basis: None,
     });
     cluster.plan();
     cluster.now += 15_000;

@@ -250,6 +250,7 @@ fn starting_on_empty_volumes_requires_explicit_request() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     };
     assert!(cluster.rejection_message(deploy).contains("--empty-volumes"));
     let (project, environment) = names();

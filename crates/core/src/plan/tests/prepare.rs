@@ -54,7 +54,7 @@ fn image_keeps_its_age_until_it_is_rebuilt() {
     let first_time = build(&mut cluster, build_source('a'), '1');
     let first = newest(&cluster);
     for _ in 0..60 {
-        cluster.write(Command::Redeploy { deployment: newest(&cluster), no_rollback: false });
+        cluster.write(Command::Redeploy { deployment: newest(&cluster), no_rollback: false, basis: None });
         cancel(&mut cluster);
     }
     assert!(!cluster.state.deployments.contains_key(&first));
@@ -213,6 +213,7 @@ fn builds_image_once_and_replicates_it_before_starting() {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     });
     assert_eq!(cluster.state.deployments.len(), count_before);
 }
@@ -363,7 +364,7 @@ fn rollback_skips_release_command() {
     }
     assert_eq!(cluster.phase(), Phase::Succeeded, "{}", cluster.failure_cause());
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
-    cluster.write(Command::Rollback { project, environment, to: None, secrets: None });
+    cluster.write(Command::Rollback { project, environment, to: None, secrets: None, basis: None });
     let actions = cluster.plan();
     assert!(actions[0].starts_with("start 0"), "{actions:?}");
 }

@@ -30,6 +30,7 @@ fn cluster_with_preview() -> Cluster {
         supersede: false,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     });
     cluster.observe(NodeId(1), Observation::Artifact { digest: "a".repeat(64), stored: true });
     run_until_settled(&mut cluster);

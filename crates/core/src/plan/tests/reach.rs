@@ -111,6 +111,7 @@ fn deployment_with_unserved_requests_fails_but_remains_rollback_target() {
         environment: "production".to_owned(),
         to: None,
         secrets: None,
+        basis: None,
     });
     assert_eq!(cluster.state.deployments[&DeploymentId(4)].to, ReleaseId(2));
 }

@@ -29,7 +29,13 @@ impl Cluster {
 
     pub(super) fn try_rollback(&mut self, to: Option<u64>) -> Result<Resource, Rejection> {
         let (project, environment) = ("shop".to_owned(), "production".to_owned());
-        self.try_write(Command::Rollback { project, environment, to: to.map(DeploymentId), secrets: None })
+        self.try_write(Command::Rollback {
+            project,
+            environment,
+            to: to.map(DeploymentId),
+            secrets: None,
+            basis: None,
+        })
     }
 
     /// Makes the newest instance ready and drains the instance that it replaces.

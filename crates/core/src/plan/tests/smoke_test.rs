@@ -67,7 +67,9 @@ fn holds_back_every_strategy() {
             .extend((strategy == Strategy::Canary).then_some(CanaryStep { weight: 5, hold: 1_000 }));
         let mut cluster = with_tested_release(3);
         let live = cluster.serving_ids();
-        let dry_run = simulate(&cluster.state, 0, "ann", "shop", "production", &bundle('b'), &spec).unwrap();
+        let dry_run =
+            simulate(&cluster.state, 0, "ann", crate::command::Command::deploy_shop(&bundle('b'), &spec))
+                .unwrap();
         assert_eq!(dry_run.blocked_on, None);
 
         cluster.begin_test('b', spec.clone());

@@ -71,6 +71,7 @@ fn superseding_mid_rollout_does_not_restore_old_instances() {
         supersede: true,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     });
     let actions = cluster.plan();
     assert_eq!(actions[..2], ["revert", "cancelled"]);
@@ -95,6 +96,7 @@ fn superseding_keeps_a_first_release_that_is_live() {
         supersede: true,
         upload_time: None,
         no_rollback: false,
+        basis: None,
     });
     cluster.plan();
     cluster.now += web_spec(1).deploy.deadline;

@@ -200,8 +200,13 @@ fn worker_with_replace_first_is_replaced_before_the_web_process_starts() {
     spec.processes.insert("worker".to_owned(), worker);
     let mut cluster = Cluster::with_deployment(spec.clone());
     spec.deploy.strategy = Strategy::BlueGreen;
-    let plan =
-        simulate(&cluster.state, cluster.now, "admin", "shop", "production", &bundle('b'), &spec).unwrap();
+    let plan = simulate(
+        &cluster.state,
+        cluster.now,
+        "admin",
+        crate::command::Command::deploy_shop(&bundle('b'), &spec),
+    )
+    .unwrap();
     assert_eq!(Vec::from_iter(&plan.processes["web"].after), ["worker"]);
     assert!(plan.processes["worker"].after.is_empty());
     cluster.deploy_runnable('b', spec);

@@ -74,13 +74,14 @@ impl<'a> Guards<'a> {
         environment: &Environment,
         added: &AddedDomains<'_>,
     ) -> Ownership<'a> {
-        if self.releases.is_sorted_by(|(_, a), (_, b)| {
+        if self.releases.is_sorted_by(|(first, a), (second, b)| {
             (&a.allow, &a.login, a.login_cookie) == (&b.allow, &b.login, b.login_cookie)
+                && first.spec.routes.public == second.spec.routes.public
         }) {
             return Ownership(Vec::new());
         }
         let routes = self.releases.iter().map(|&(release, _)| {
-            let hosts = hosts_including_added(state, environment, &release.spec, added);
+            let hosts = hosts_including_added(state, environment, &release.spec.routes, added);
             (release.spec.routes.path_prefix.as_str(), hosts.into_iter().collect())
         });
         Ownership(routes.collect())
@@ -90,7 +91,15 @@ impl<'a> Guards<'a> {
     /// comes from [`Ownership::of_route`].
     pub(super) fn for_route(&self, owners: &[bool]) -> Vec<Guard> {
         let guards = self.releases.iter().zip(owners);
-        guards.map(|((_, guard), &owns_route)| Guard { owns_route, ..guard.clone() }).collect()
+        let for_route = |((release, guard), &owns_route): (&(&Release, Guard), &bool)| {
+            let mut guard = Guard { owns_route, ..guard.clone() };
+            // A private release must not serve at the public address of the release that it replaces.
+            if release.spec.routes.is_private() && !owns_route {
+                guard.allow = vec![MATCH_NO_ADDRESS.to_owned()];
+            }
+            guard
+        };
+        guards.map(for_route).collect()
     }
 
     /// Sets the route-level allowlist and password from `guards`.

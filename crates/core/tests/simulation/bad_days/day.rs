@@ -145,13 +145,13 @@ impl Day {
             None
         };
         let (project, environment) = names();
-        accepted(self.send(Command::Rollback { project, environment, to, secrets: None }))
+        accepted(self.send(Command::Rollback { project, environment, to, secrets: None, basis: None }))
     }
 
     pub(super) fn restart(&mut self) -> Option<DeploymentId> {
         let live = self.state().live_release(self.environment()?)?;
         let deployment = self.state().deployments_of(live.environment).find(|d| d.to == live.id)?.id;
-        accepted(self.send(Command::Redeploy { deployment, no_rollback: false }))
+        accepted(self.send(Command::Redeploy { deployment, no_rollback: false, basis: None }))
     }
 
     pub(super) fn scale(&mut self, count: u32) {

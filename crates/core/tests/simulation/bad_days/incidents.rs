@@ -129,7 +129,14 @@ fn cancelled_canary_gets_no_traffic_while_an_older_release_starts() {
     day.deploy_until(Behaviour::Good, Phase::Stepping);
     day.run_until(|day| day.weight_of(3) > 0);
     let (project, environment) = names();
-    day.send(Command::Rollback { project, environment, to: Some(DeploymentId(1)), secrets: None }).unwrap();
+    day.send(Command::Rollback {
+        project,
+        environment,
+        to: Some(DeploymentId(1)),
+        secrets: None,
+        basis: None,
+    })
+    .unwrap();
     day.run_until(|day| {
         assert_eq!(day.weight_of(3), 0, "{}", day.timeline());
         let serving = day.instances().filter(|i| i.is_serving() && i.release != ReleaseId(3)).count();
@@ -177,7 +184,7 @@ fn broken_home_page_stays_a_problem_without_visitors() {
     day.world.conditions.is_quiet = true;
     day.world.conditions.wrong_passwords.insert("typo".to_owned());
     day.set_secret(PASSWORD, "typo");
-    day.send(Command::Redeploy { deployment: DeploymentId(1), no_rollback: true }).unwrap();
+    day.send(Command::Redeploy { deployment: DeploymentId(1), no_rollback: true, basis: None }).unwrap();
     day.run_for(900_000);
     assert!(day.problems()[0].blocker.contains("home page"), "{}", day.timeline());
 }
@@ -216,7 +223,7 @@ fn restart_without_rollback_stays_but_does_not_succeed() {
     let mut day = Day::with(application(2));
     day.world.conditions.wrong_passwords.insert("maintenance".to_owned());
     day.set_secret(PASSWORD, "maintenance");
-    day.send(Command::Redeploy { deployment: DeploymentId(1), no_rollback: true }).unwrap();
+    day.send(Command::Redeploy { deployment: DeploymentId(1), no_rollback: true, basis: None }).unwrap();
     day.run_for(900_000);
     assert_eq!((day.phase(DeploymentId(2)), day.live_value(PASSWORD)), (Phase::Failed, "maintenance"));
     assert!(day.instances().all(|i| i.release == ReleaseId(2)), "{}", day.timeline());
@@ -263,10 +270,10 @@ fn rollback_goes_back_in_code_and_keeps_a_rotated_secret() {
         let mut day = Day::with(application(2));
         day.deploy_until(Behaviour::Good, Phase::Succeeded);
         day.rotate_key("1");
-        let choice = secrets.unwrap_or(day.environment().unwrap().rotated_secrets());
+        let choice = secrets.unwrap_or(day.state().rotated_secrets(day.environment().unwrap()));
         let ((project, environment), to) =
             (names(), next_older_target_with(day.state(), day.environment().unwrap(), choice));
-        day.send(Command::Rollback { project, environment, to, secrets }).unwrap();
+        day.send(Command::Rollback { project, environment, to, secrets, basis: None }).unwrap();
         let rollback = DeploymentId(4);
         day.run_until(|day| day.phase(rollback) == Phase::Succeeded);
         let code = |id: ReleaseId| &day.state().releases[&id].source;
@@ -285,7 +292,7 @@ fn rollback_of_an_unfinished_deployment_keeps_its_secret_only_on_request() {
             day.set_secret(API_KEY, "1");
             day.deploy_until(Behaviour::Good, phase);
             let (project, environment) = names();
-            day.send(Command::Rollback { project, environment, to: None, secrets }).unwrap();
+            day.send(Command::Rollback { project, environment, to: None, secrets, basis: None }).unwrap();
             let rollback = DeploymentId(3);
             day.run_until(|day| day.phase(rollback) == Phase::Succeeded);
             let code = |id: ReleaseId| &day.state().releases[&id].source;

@@ -130,7 +130,9 @@ pub(super) fn command(way_out: &WayOut) -> Command {
         WayOut::Cancel(deployment) => Command::Cancel { deployment },
         WayOut::Promote(deployment) => Command::Promote { deployment, all: false },
         WayOut::Resume(deployment) => Command::Resume { deployment },
-        WayOut::RollBackTo(_, to) => Command::Rollback { project, environment, to: Some(to), secrets: None },
+        WayOut::RollBackTo(_, to) => {
+            Command::Rollback { project, environment, to: Some(to), secrets: None, basis: None }
+        }
         WayOut::Uncordon(node) => Command::UncordonNode { node },
         WayOut::CancelJob(_, job) => {
             Command::Jobs(JobCommand::Control { project, environment, job, operation: JobOperation::Cancel })

@@ -43,9 +43,10 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
         }
         0 => {
             let deployment = DeploymentId(random_number(rng));
-            match rng.random_range(0..6) {
+            match rng.random_range(0..7) {
+                6 => Command::Restart { project, environment, no_rollback: false, basis: None },
                 5 => Command::Lifecycle(random_lifecycle(rng, project, environment)),
-                4 => Command::Redeploy { deployment, no_rollback: false },
+                4 => Command::Redeploy { deployment, no_rollback: false, basis: None },
                 0 => Command::Cancel { deployment },
                 1 => Command::Pause { deployment },
                 2 => Command::Resume { deployment },
@@ -63,6 +64,7 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
             environment,
             to: Some(DeploymentId(random_number(rng))),
             secrets: None,
+            basis: None,
         },
         2 if revision.is_multiple_of(4) => Command::Jobs(random_job_command(rng, project, environment)),
         2 if revision % 4 == 1 => Command::Volumes(random_volume_command(rng, project, environment)),

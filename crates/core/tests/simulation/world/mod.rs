@@ -185,7 +185,8 @@ impl World {
         self
     }
 
-    pub(crate) fn deploy(&mut self, spec: Spec, behaviour: Behaviour) -> Receipt {
+    /// Uploads new code that behaves in the given way.
+    pub(crate) fn new_source(&mut self, behaviour: Behaviour) -> Source {
         let digest = format!("{:064x}", self.conditions.behaviours.len() + 1);
         self.conditions.behaviours.insert(digest.clone(), behaviour);
         // The bundle is stored before the deployment is requested.
@@ -195,7 +196,7 @@ impl World {
             node.store_artifact(digest.clone());
         }
         let context = Artifact::bundle(digest, 1_000);
-        let source = if self.uses_containers {
+        if self.uses_containers {
             self.conditions.behaviours.insert(built_image(&context).digest, behaviour);
             Source::Build {
                 context,
@@ -205,7 +206,11 @@ impl World {
             }
         } else {
             Source::Bundle { bundle: context }
-        };
+        }
+    }
+
+    pub(crate) fn deploy(&mut self, spec: Spec, behaviour: Behaviour) -> Receipt {
+        let source = self.new_source(behaviour);
         self.write(Command::Deploy {
             project: self.project.clone(),
             environment: "production".to_owned(),
@@ -214,6 +219,7 @@ impl World {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         })
     }
 

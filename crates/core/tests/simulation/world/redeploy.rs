@@ -44,7 +44,7 @@ impl World {
         let ids: Vec<DeploymentId> = self.state.deployments.keys().copied().collect();
         if !ids.is_empty() {
             let deployment = ids[self.rng.random_range(0..ids.len())];
-            let receipt = self.write(Command::Redeploy { deployment, no_rollback: false });
+            let receipt = self.write(Command::Redeploy { deployment, no_rollback: false, basis: None });
             self.redeployments += u64::from(receipt.result().is_ok());
         }
     }
@@ -76,7 +76,7 @@ proptest! {
             let settings = world.state.environment("shop", "production").unwrap().settings.clone();
             world.extra_check = check_rollout_limits;
             let deployment = world.latest_deployment().0;
-            let result = world.write(Command::Redeploy { deployment, no_rollback: false }).result();
+            let result = world.write(Command::Redeploy { deployment, no_rollback: false, basis: None }).result();
             assert!(matches!(result, Ok(Resource::Deployment(id)) if id != deployment), "{result:?}");
             world.settle(10 * 60_000);
             let (_, phase, effective_spec, restored_spec) = world.latest_deployment();

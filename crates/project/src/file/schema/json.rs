@@ -22,7 +22,7 @@ preview.create = 'x'
 /// Returns the JSON Schema of `temps.toml`, with the defaults of a new environment.
 #[must_use]
 pub fn json_schema() -> String {
-    let mut file = parse(SAMPLE, "").expect("the sample is valid");
+    let mut file = parse(SAMPLE, "production").expect("the sample is valid");
     file.apply_overload_defaults();
     let mut defaults = json!(FileView::new("app", &file));
     remove_values(&mut defaults, &SAMPLE.parse().expect("the sample is TOML"));

@@ -138,7 +138,8 @@ fn schema() -> Vec<Key> {
 
 fn routes() -> Vec<Key> {
     vec![
-        key("domains", list(Text), "The application's domains. `*.example.com` matches `a.example.com`, but not `a.b.example.com`."),
+        key("domains", list(Text), "The application's domains. Those at the top level belong to production. `*.example.com` matches `a.example.com`, but not `a.b.example.com`."),
+        key("public", Flag, "Whether the application has its default address under the cluster's domain. The default is true, except for an application with `allow` under `[network]` that sets none of `domains`, `path_prefix`, `allow` and `basic_auth` here."),
         key("path_prefix", Text, "Only requests whose path is below this prefix are routed to the application."),
         key("https", OneOf(vec!["redirect", "optional"]), "Whether plain HTTP is redirected to HTTPS, or served as well."),
         key("hsts", Number, "The `max-age` of the Strict-Transport-Security header, in seconds. Browsers use only HTTPS for that long. 0 omits the header.").with_default(0),

@@ -148,7 +148,10 @@ async fn join(config: &Config, dir: &Path, endpoint: &str, token: &str) -> Resul
         // Pass possibly transient errors through unchanged, so that the service manager restarts the server.
         match error.downcast_ref::<ClientError>() {
             Some(
-                ClientError::Unreachable { .. } | ClientError::NoQuorum { .. } | ClientError::Other { .. },
+                ClientError::Unreachable { .. }
+                | ClientError::NoQuorum { .. }
+                | ClientError::Unsupported { .. }
+                | ClientError::Other { .. },
             ) => error,
             Some(_) => NoClusterError(format!("{error:#}")).into(),
             None => error,

@@ -1,4 +1,5 @@
-//! `--dry-run`: shows what would be deployed. Also shows the rollout plan if the cluster is reachable.
+//! `--dry-run`: shows what would be deployed. If the cluster is reachable, also shows what would change, and the
+//! rollout plan.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +7,7 @@ use serde_json::{Value, json};
 use temps_core::legacy_defaults::route_warnings;
 use temps_core::model::{NodeId, Source, Spec};
 use temps_deploy::outcome::print_overrides;
+use temps_deploy::review::{self, AcceptBy};
 use temps_deploy::source::{image, pack};
 use temps_deploy::{confirmation, runtimes, warnings};
 use temps_project::build_plan::{AvailableRuntimes, BuildPlan};
@@ -13,7 +15,7 @@ use temps_project::file::FileView;
 use temps_project::{Decision, DetectedProject};
 use temps_schedule::Schedule;
 
-use super::{Console, DeployJob, plan};
+use super::{Console, DeployArgs, DeployJob, plan};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::timeline;
@@ -21,7 +23,11 @@ use crate::timeline;
 /// Number of due times shown for each job.
 const DUE_TIME_COUNT: usize = 3;
 
-pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Code, Failure> {
+pub(super) async fn run(
+    console: &mut Console,
+    job: &mut DeployJob,
+    args: &DeployArgs,
+) -> Result<Code, Failure> {
     confirmation::warn_about_project_file(&mut console.screen, job);
     let summary = match &job.image {
         Some(reference) => {
@@ -55,23 +61,31 @@ pub(super) async fn run(console: &mut Console, job: &mut DeployJob) -> Result<Co
             (None, None)
         }
     };
+    let comparison = plan.as_ref().and_then(|plan| plan.comparison.as_ref());
+    let refusal = refusal.or_else(|| review::refusal(comparison?, AcceptBy::Flag));
     print_overrides(&mut console.screen, plan.as_ref().map_or(&[], |plan| plan.covered.as_slice()));
     let view = FileView::new(&job.project, &job.file);
     if console.screen.is_json() {
         let mut output_json = json!({ "environment": job.environment, "spec": view });
         output_json[summary.key] = summary.json;
+        output_json["comparison"] = json!(comparison);
         output_json["plan"] = json!(plan.as_ref().map(plan::to_json));
         output_json["next_runs"] = json!(next_runs(&job.file.spec, |_, time| crate::json::time(Some(time))));
         console.screen.print_json(&output_json)?;
     } else {
-        let spec = toml::to_string(&view).map_err(Failure::other)?;
+        if let Some(text) = comparison.and_then(review::render) {
+            let lines: Vec<_> = text.lines().map(|line| format!("# {line}\n")).collect();
+            console.screen.print(&lines.concat())?;
+        }
         console.screen.print(&format!(
-            "# environment: {}\n# {}: {}\n\n{}",
-            job.environment,
-            summary.key,
-            summary.description,
-            spec.trim_end()
+            "# environment: {}\n# {}: {}",
+            job.environment, summary.key, summary.description
         ))?;
+        // Without a comparison, the settings are all that can be shown.
+        if args.all_settings || comparison.is_none() {
+            let spec = toml::to_string(&view).map_err(Failure::other)?;
+            console.screen.print(&format!("\n{}", spec.trim_end()))?;
+        }
         let next_runs = next_runs(&job.file.spec, Schedule::format);
         if !next_runs.is_empty() {
             let lines: Vec<_> =

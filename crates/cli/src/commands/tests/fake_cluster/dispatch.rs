@@ -44,7 +44,7 @@ pub(super) async fn dispatch(node: FakeNode, request: Request) -> Response<Body>
             list_projects, list_registries, list_repositories, list_secrets, list_tokens, list_variables,
             pause, preview_deployment, promote, purge_assets, redeploy, remove_domain, remove_environment,
             remove_node, remove_notification, remove_person, remove_project, reset_scale, resolve_image,
-            resume, revoke_token, rollback, rotate_ca, scale, set_acme, set_maintenance, set_person,
+            restart, resume, revoke_token, rollback, rotate_ca, scale, set_acme, set_maintenance, set_person,
             set_recovery_key, set_registry, set_secrets, set_settings, set_variables, show_ca,
             start_environment, status, stop_environment, test_notification, uncordon_node, verify_domain,
             who_am_i;
@@ -58,7 +58,7 @@ pub(super) async fn dispatch(node: FakeNode, request: Request) -> Response<Body>
 /// Handles any operation with an empty message. This works because every protobuf message decodes as `()`,
 /// and an encoded `()` decodes as the default value of any message.
 fn empty_response(node: &FakeNode, operation: &str, request: &tonic::Request<()>) -> Reply<()> {
-    if operation.starts_with("get_") || operation.starts_with("list_") {
+    if ["get_", "list_", "compare_"].iter().any(|verb| operation.starts_with(verb)) {
         drop(node.authorize(request)?);
     } else {
         drop(node.record_call(operation.to_owned().leak(), request)?);

@@ -50,7 +50,7 @@ impl FakeNode {
 
     pub(super) fn scale(&self, request: Request<ScaleRequest>) -> Reply<ScaleResponse> {
         self.record_call("scale", &request)?.scale_requests.push(request.into_inner());
-        Ok(Response::new(ScaleResponse {}))
+        Ok(Response::new(ScaleResponse::default()))
     }
 
     pub(super) fn list_projects(&self, request: Request<ListProjectsRequest>) -> Reply<ListProjectsResponse> {

@@ -92,6 +92,7 @@ impl FakeNode {
             deployment,
             no_change: cluster.no_change,
             covered: cluster.setting_overrides.clone(),
+            comparison: None,
         }))
     }
 }

@@ -14,7 +14,7 @@ impl FakeNode {
         let request = request.into_inner();
         cluster.variables.extend(request.set);
         cluster.removed_variables.extend(request.remove);
-        Ok(Response::new(SetVariablesResponse {}))
+        Ok(Response::new(SetVariablesResponse::default()))
     }
 
     pub(super) fn list_variables(
@@ -33,6 +33,12 @@ impl FakeNode {
     pub(super) fn redeploy(&self, request: Request<RedeployRequest>) -> Reply<Accepted> {
         let mut cluster = self.record_call("redeploy", &request)?;
         cluster.redeploys.push(request.get_ref().deployment);
+        Self::accepted_response(&cluster)
+    }
+
+    pub(super) fn restart(&self, request: Request<temps_wire::proto::RestartRequest>) -> Reply<Accepted> {
+        let mut cluster = self.record_call("restart", &request)?;
+        cluster.restarts.push(request.into_inner());
         Self::accepted_response(&cluster)
     }
 

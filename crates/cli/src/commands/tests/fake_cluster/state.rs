@@ -33,6 +33,7 @@ pub(in crate::commands::tests) struct FakeCluster {
     pub(in crate::commands::tests) deploys: Vec<DeployRequest>,
     pub(in crate::commands::tests) rollbacks: Vec<RollbackRequest>,
     pub(in crate::commands::tests) redeploys: Vec<u64>,
+    pub(in crate::commands::tests) restarts: Vec<temps_wire::proto::RestartRequest>,
     pub(in crate::commands::tests) settings_updates: Vec<SetSettingsRequest>,
     pub(in crate::commands::tests) settings: GetSettingsResponse,
     pub(in crate::commands::tests) setting_overrides: Vec<CoveredSetting>,

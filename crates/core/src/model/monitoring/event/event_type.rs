@@ -42,6 +42,7 @@ crate::named_enum! {
         ReleasePromoted = "release_promoted",
         ValuesRestored = "values_restored",
         LinksKept = "links_kept",
+        SettingsKept = "settings_kept",
         AlreadyLive = "already_live",
         WorkerErrors = "worker_errors",
         Ended = "ended",

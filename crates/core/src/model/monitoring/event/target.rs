@@ -56,6 +56,10 @@ pub enum TargetEvent {
     Unblocked {
         subject: String,
     },
+    /// A rollback does not go back in these things, such as "the password".
+    SettingsKept {
+        names: Vec<String>,
+    },
 }
 
 impl TargetEvent {
@@ -90,6 +94,7 @@ impl TargetEvent {
             Self::LinksKept { original, release, names } => {
                 format!("Release {release} is {original} with the current value of {}", names.join(", "))
             }
+            Self::SettingsKept { names } => format!("The rollback keeps {}", names.join(", ")),
             Self::AlreadyLive { release } => format!(
                 "Nothing is replaced: {release} was still live, and only the unfinished deployment is cancelled. To leave {release}, roll back again"
             ),

@@ -1,0 +1,247 @@
+//! Handlers that start a deployment, or say what it would change. Each only translates its request:
+//! [`temps_core::releasing`] decides what is deployed.
+
+use temps_core::command::{Outcome, Receipt, Rejection};
+use temps_core::model::{Commit, DeploymentId, Release, RotatedSecrets};
+use temps_core::releasing::{Comparison, Deploy, GivenSettings, Intent, Prepared, Request, prepare};
+use temps_wire::proto::{self, Accepted, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest};
+use tonic::Status;
+
+use super::{bundles, comparison, images, rebuild};
+use crate::auth::caller::Caller;
+use crate::context::ApiContext;
+use crate::handlers::projects::repositories;
+use crate::refusal::{rejection_status, truncate_message};
+use crate::result::ApiResult;
+use crate::views::{accepted_response, overrides_to_proto};
+use crate::{limits, validate};
+
+/// Upper bound for the upload time that a client reports.
+const MAX_UPLOAD_MS: u64 = 24 * 60 * 60 * 1_000;
+/// How often a request is checked before it gives way to the others that keep changing its environment.
+const MAX_ATTEMPTS: usize = 50;
+
+pub(crate) async fn deploy(
+    context: &ApiContext,
+    caller: Caller,
+    request: DeployRequest,
+) -> ApiResult<Accepted> {
+    let request = from_deploy(request)?;
+    repositories::check_not_stopped(context, &caller, &request.project, &request.environment)?;
+    submit(context, &caller, &request).await
+}
+
+pub(crate) async fn rollback(
+    context: &ApiContext,
+    caller: Caller,
+    request: RollbackRequest,
+) -> ApiResult<Accepted> {
+    submit(context, &caller, &from_rollback(request)?).await
+}
+
+pub(crate) async fn redeploy(
+    context: &ApiContext,
+    caller: Caller,
+    request: RedeployRequest,
+) -> ApiResult<Accepted> {
+    let rebuilds = request.rebuild;
+    let request = from_redeploy(context, request).await?;
+    let request = if rebuilds { rebuild::to_deployment(context, &caller, request).await? } else { request };
+    submit(context, &caller, &request).await
+}
+
+pub(crate) async fn restart(
+    context: &ApiContext,
+    caller: Caller,
+    request: RestartRequest,
+) -> ApiResult<Accepted> {
+    let rebuilds = request.rebuild;
+    let request = from_restart(request)?;
+    let request = if rebuilds { rebuild::to_deployment(context, &caller, request).await? } else { request };
+    submit(context, &caller, &request).await
+}
+
+pub(crate) async fn compare_deploy(
+    context: &ApiContext,
+    caller: Caller,
+    request: DeployRequest,
+) -> ApiResult<proto::Comparison> {
+    compare(context, &caller, &from_deploy(request)?).await
+}
+
+pub(crate) async fn compare_rollback(
+    context: &ApiContext,
+    caller: Caller,
+    request: RollbackRequest,
+) -> ApiResult<proto::Comparison> {
+    compare(context, &caller, &from_rollback(request)?).await
+}
+
+pub(crate) async fn compare_redeploy(
+    context: &ApiContext,
+    caller: Caller,
+    request: RedeployRequest,
+) -> ApiResult<proto::Comparison> {
+    compare(context, &caller, &from_redeploy(context, request).await?).await
+}
+
+pub(crate) async fn compare_restart(
+    context: &ApiContext,
+    caller: Caller,
+    request: RestartRequest,
+) -> ApiResult<proto::Comparison> {
+    compare(context, &caller, &from_restart(request)?).await
+}
+
+async fn compare(context: &ApiContext, caller: &Caller, request: &Request) -> ApiResult<proto::Comparison> {
+    let prepared = prepare(&*context.read_fresh().await?, &caller.name, request);
+    let comparison = prepared.and_then(|prepared| prepared.comparison).map_err(|e| rejection_status(&e))?;
+    Ok(view(&comparison, request, caller))
+}
+
+pub(crate) fn view(comparison: &Comparison, request: &Request, caller: &Caller) -> proto::Comparison {
+    comparison::to_proto(comparison, (&request.project, &request.environment), caller)
+}
+
+/// Checks a request and proposes its command. If another request changes the environment in between, it checks
+/// the request again.
+async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> ApiResult<Accepted> {
+    check_source(context, caller, request).await?;
+    for _ in 0..MAX_ATTEMPTS {
+        let state = context.read_fresh().await?;
+        // A repeated request gets its first result, even if it would now be refused.
+        if let Some(receipt) = caller.ledger_idempotency_key().and_then(|key| state.receipts.get(&key)) {
+            return respond(context, receipt, None);
+        }
+        let Prepared { command, comparison } =
+            prepare(&state, &caller.name, request).map_err(|e| rejection_status(&e))?;
+        if let Some(refusal) = comparison.as_ref().ok().and_then(refusal) {
+            return Err(refusal);
+        }
+        let receipt = context.write(caller, command).await?;
+        match (&receipt.outcome, comparison) {
+            (Outcome::Rejected(Rejection::Stale { .. }), Ok(_)) => {}
+            (Outcome::Rejected(Rejection::Stale { .. }), Err(rejection)) => {
+                return Err(rejection_status(&rejection));
+            }
+            (_, comparison) => {
+                return respond(
+                    context,
+                    &receipt,
+                    comparison.ok().map(|found| view(&found, request, caller)),
+                );
+            }
+        }
+    }
+    Err(Status::already_exists(
+        "other requests keep changing the environment, so nothing was changed; try again",
+    ))
+}
+
+fn refusal(comparison: &Comparison) -> Option<Status> {
+    let names: Vec<_> = comparison.refused_harms().map(|harm| harm.name.as_str()).collect();
+    Some(Status::already_exists(truncate_message(format!(
+        "{} To do it on purpose, send \"accept\": {names:?}, or add `--accept {}` in temps 0.18 or later",
+        comparison.refusal()?,
+        names.join(",")
+    ))))
+}
+
+fn respond(
+    context: &ApiContext,
+    receipt: &Receipt,
+    comparison: Option<proto::Comparison>,
+) -> ApiResult<Accepted> {
+    let (accepted, state) = (accepted_response(receipt)?, context.ledger.state());
+    let release = state.release(state.deployments.get(&DeploymentId(accepted.deployment)).map(|d| d.to));
+    let covered = overrides_to_proto(&release.map(Release::overrides).unwrap_or_default());
+    Ok(Accepted { covered, comparison, ..accepted })
+}
+
+/// Checks that a new source exists, and that the caller may use it.
+async fn check_source(context: &ApiContext, caller: &Caller, request: &Request) -> ApiResult<()> {
+    let Intent::Deploy(deploy) = &request.intent else { return Ok(()) };
+    let Some(source) = &deploy.source else { return Ok(()) };
+    if let Some(uploaded_artifact) = source.uploaded_artifact()
+        && !bundles::is_available(context, caller, &uploaded_artifact.digest).await
+    {
+        return Err(Status::not_found(format!(
+            "no reachable node stores bundle {}; upload the bundle again",
+            uploaded_artifact.digest
+        )));
+    }
+    validate::check_image_node(context, source).await?;
+    let is_preview = deploy.given_spec().is_some_and(|spec| spec.preview.is_some())
+        || context
+            .ledger
+            .state()
+            .environment(&request.project, &request.environment)
+            .is_some_and(|e| e.preview.is_some());
+    let target = if is_preview { images::Target::Preview } else { images::Target::Application };
+    images::authorize_image(context, caller, source, target).await
+}
+
+pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
+    limits::check_environment(&request.project, &request.environment)?;
+    limits::check_names("domain", request.production_domains.iter())?;
+    let source =
+        (!request.source.is_empty()).then(|| validate::decode_source(&request.source)).transpose()?;
+    let spec = (!request.spec.is_empty()).then(|| validate::decode_spec(&request.spec)).transpose()?;
+    let settings =
+        spec.map_or(GivenSettings::Nothing, |spec| match spec.origin.as_ref().map(|o| o.has_file) {
+            Some(true) => GivenSettings::Written(spec),
+            Some(false) => GivenSettings::Defaults(spec),
+            None => GivenSettings::Complete(spec),
+        });
+    let port = request.port.map(|port| {
+        u16::try_from(port).map_err(|_| Status::invalid_argument(format!("{port} is not a valid port")))
+    });
+    let deploy = Deploy {
+        source,
+        settings,
+        commit: request.commit.map(|proto::Commit { hash, subject, author, reference, changed, time }| {
+            Commit { hash, subject, author, reference, dirty: changed, time, ancestors: Vec::new() }
+        }),
+        port: port.transpose()?,
+        production_domains: request.production_domains,
+        supersede: request.supersede,
+        no_rollback: request.no_rollback,
+        upload_time: request.upload_ms.map(|ms| ms.min(MAX_UPLOAD_MS)),
+    };
+    let intent = Intent::Deploy(Box::new(deploy));
+    new_request((request.project, request.environment), intent, request.accept, request.seen)
+}
+
+fn from_rollback(request: RollbackRequest) -> ApiResult<Request> {
+    let secrets =
+        request.keep_secrets.map(|keep| if keep { RotatedSecrets::Keep } else { RotatedSecrets::Restore });
+    let intent = Intent::Rollback { to: request.to.map(DeploymentId), secrets };
+    new_request((request.project, request.environment), intent, request.accept, request.seen)
+}
+
+fn from_restart(request: RestartRequest) -> ApiResult<Request> {
+    let intent = Intent::Restart { no_rollback: request.no_rollback };
+    new_request((request.project, request.environment), intent, request.accept, None)
+}
+
+async fn from_redeploy(context: &ApiContext, request: RedeployRequest) -> ApiResult<Request> {
+    let (state, deployment) = (context.read_fresh().await?, DeploymentId(request.deployment));
+    let environment = state.environments.get(&super::find(&state, deployment)?.environment);
+    let intent = Intent::Redeploy { deployment, no_rollback: request.no_rollback };
+    new_request(
+        crate::views::project_and_environment(&state, environment),
+        intent,
+        request.accept,
+        request.seen,
+    )
+}
+
+fn new_request(
+    (project, environment): (String, String),
+    intent: Intent,
+    accept: Vec<String>,
+    seen: Option<u64>,
+) -> ApiResult<Request> {
+    limits::check_environment(&project, &environment)?;
+    Ok(Request { project, environment, intent, accepted: accept.into_iter().collect(), seen })
+}

@@ -1,0 +1,17 @@
+//! What is known about the directory that a release was deployed from.
+
+use serde::{Deserialize, Serialize};
+
+/// Identifies an application's directory, so that a deployment from a wrong one can be refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// Whether the directory has a `temps.toml`.
+    pub has_file: bool,
+    /// The project that its `temps.toml` names.
+    pub project: Option<String>,
+    /// Hash of the git repository's first commit. A shallow clone does not know it.
+    pub repository: Option<String>,
+    /// The directory's path in its repository, if git tracks it.
+    pub directory: Option<String>,
+}

@@ -1,0 +1,219 @@
+//! The changes that are refused unless the request names them. Each is easy to cause by accident, and would open
+//! an application, lose data or undo somebody's work.
+
+use super::{Deploy, Intent, Request};
+use crate::container_data::{self, is_disposable, is_within};
+use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source};
+use crate::nodes::outage;
+
+pub const OLDER_COMMIT: &str = "older-commit";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Harm {
+    /// The name by which a request accepts it, such as `no-password` or `unmount:data`.
+    pub name: String,
+    /// Says what would happen and why, in whole sentences.
+    pub text: String,
+    pub is_accepted: bool,
+}
+
+/// A request that replaces the release `from` with `to`.
+pub(super) struct Change<'a> {
+    pub(super) state: &'a ClusterState,
+    pub(super) actor: &'a str,
+    pub(super) request: &'a Request,
+    pub(super) environment: &'a Environment,
+    pub(super) from: &'a Release,
+    pub(super) to: &'a Release,
+}
+
+/// A harm's name and text.
+type Finding = (String, String);
+
+impl Change<'_> {
+    pub(super) fn harms(&self) -> Vec<Harm> {
+        let mut findings = Vec::new();
+        // A rollback goes back in code on purpose, and keeps the access rules and the domains by itself.
+        if !matches!(self.request.intent, Intent::Rollback { .. }) {
+            findings.extend(self.other_application().or_else(|| self.older_commit()));
+            findings.extend(self.opened_access());
+            findings.extend(self.lost_addresses());
+        }
+        // A preview's data is deleted with it anyway.
+        if self.to.spec.preview.is_none() {
+            findings.extend(self.unmounted_volumes());
+            findings.extend(self.discarded_paths().filter(|_| !self.is_repair()).map(discard));
+        }
+        let to_harm = |(name, text)| Harm { is_accepted: self.request.accepted.contains(&name), name, text };
+        findings.into_iter().map(to_harm).collect()
+    }
+
+    /// Returns the paths with data in the old containers. One that gets a volume is left out, because that is
+    /// the first step in saving its data.
+    pub(super) fn discarded_paths(&self) -> impl Iterator<Item = &String> {
+        let spec = &self.to.spec;
+        let paths =
+            container_data::unsaved(self.state, self.environment.id, spec).into_iter().map(|data| &data.path);
+        paths.filter(|path| !spec.volumes.values().any(|mount| is_within(path, mount)))
+    }
+
+    /// Whether the application is failing, so that nothing may delay its replacement.
+    fn is_repair(&self) -> bool {
+        matches!(self.from.verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart)
+            || outage::process_in_outage(self.state, self.environment).is_some()
+    }
+
+    fn deploy(&self) -> Option<&Deploy> {
+        if let Intent::Deploy(deploy) = &self.request.intent { Some(deploy) } else { None }
+    }
+
+    fn other_application(&self) -> Option<Finding> {
+        let deploy = self.deploy().filter(|_| self.to.spec.preview.is_none())?;
+        let project = &self.request.project;
+        let reason = match deploy.origin() {
+            Some(origin) if origin.project.as_ref() == Some(project) => None,
+            Some(origin) => other_directory(origin, self.from.spec.origin.as_deref(), project),
+            None => self.other_image(),
+        }?;
+        Some((
+            "other-application".to_owned(),
+            format!("This would replace {project} with another application: {reason}."),
+        ))
+    }
+
+    /// Recognises an image that has a new name here, and is what another project runs.
+    fn other_image(&self) -> Option<String> {
+        let name = image_name(self.to).filter(|name| image_name(self.from) != Some(name))?;
+        let grant = self.state.grant_of(self.actor);
+        let others = self.state.environments.values().filter(|e| e.project != self.environment.project);
+        let mut users = others.filter(|e| self.state.live_release(e).and_then(image_name) == Some(name));
+        let other = users.find_map(|e| {
+            let project = self.state.project_of_environment(e.id)?;
+            grant.is_none_or(|grant| grant.project_role(project).is_some()).then_some(project)
+        })?;
+        Some(format!("{name} is the image of project {other}"))
+    }
+
+    fn older_commit(&self) -> Option<Finding> {
+        let (live, stored) = (self.from.spec.commit.as_ref()?, self.to.spec.commit.as_ref()?);
+        // A CI job often does not know its branch.
+        let is_same_branch =
+            live.reference == stored.reference || live.reference.is_empty() || stored.reference.is_empty();
+        // Such a preview follows its branch wherever that is moved, and no job can be late for it.
+        let follows_branch = self.to.spec.preview.as_ref().is_some_and(|rules| rules.from_repository);
+        (is_same_branch && stored.is_older_than(live) && !follows_branch && !self.is_repair()).then(|| {
+            let text = format!(
+                "This would undo newer code: commit {} is older than {}, which is deployed. To go back, use `temps rollback`.",
+                stored.short_hash(),
+                live.summary()
+            );
+            (OLDER_COMMIT.to_owned(), text)
+        })
+    }
+
+    fn opened_access(&self) -> Vec<Finding> {
+        let (old, new) = (&self.from.spec.routes, &self.to.spec.routes);
+        let has_preview_password = self.to.spec.preview.as_ref().is_some_and(|rules| !rules.public);
+        let rows = [
+            (
+                old.options.basic_auth.is_some() && new.options.basic_auth.is_none() && !has_preview_password,
+                "no-password",
+                "This would remove the password: the new settings have no `basic_auth` under [routes].",
+            ),
+            (
+                !old.options.allow.is_empty() && new.options.allow.is_empty(),
+                "no-allowlist",
+                "This would let every network in: the new settings have no `allow` under [routes].",
+            ),
+            (
+                old.is_private() && !new.is_private() && !self.asks_for_public_address(),
+                "public-address",
+                "This would give the private application a public address: the new settings have no `public = false` under [routes].",
+            ),
+        ];
+        let found = rows.into_iter().filter(|(applies, ..)| *applies);
+        found.map(|(_, name, text)| (name.to_owned(), text.to_owned())).collect()
+    }
+
+    fn asks_for_public_address(&self) -> bool {
+        self.deploy().is_some_and(|deploy| {
+            matches!(&deploy.settings, super::GivenSettings::Written(spec) if spec.routes.public == Some(true))
+        })
+    }
+
+    /// Finds addresses that a default takes away, although no line of the settings says so.
+    fn lost_addresses(&self) -> Vec<Finding> {
+        let Some(deploy) = self.deploy() else { return Vec::new() };
+        let (old, environment) = (&self.from.spec, &self.request.environment);
+        let is_served = |routes: &crate::model::RouteRules, name: &String| {
+            routes.domains.contains(name) || routes.options.redirect_from.contains(name)
+        };
+        let domains = deploy.production_domains.iter();
+        let domains =
+            domains.filter(|name| is_served(&old.routes, name) && !is_served(&self.to.spec.routes, name));
+        let mut findings: Vec<_> = domains
+            .map(|name| {
+                let text = format!(
+                    "This would take {name} away from {environment}: domains under [routes] belong to production. To keep it, list it under [environments.{environment}.routes]."
+                );
+                (format!("no-domain:{name}"), text)
+            })
+            .collect();
+        let is_public = !old.routes.is_private() && old.processes.values().any(|process| process.http);
+        if is_public && deploy.is_private_by_default() && old.preview.is_none() {
+            let text = "This would take the public address away: an application with `allow` under [network] is private. Write `public = true` under [routes] to keep the address, or `public = false` to give it up.";
+            findings.push(("no-address".to_owned(), text.to_owned()));
+        }
+        findings
+    }
+
+    fn unmounted_volumes(&self) -> impl Iterator<Item = Finding> {
+        let new = &self.to.spec;
+        let unmounted = self.from.spec.volumes.iter().filter(|(name, _)| !new.volumes.contains_key(*name));
+        unmounted.filter(|(_, path)| !is_disposable(&new.disposable, path)).map(|(name, path)| {
+            let reason = match container_data::volume_at(new, path) {
+                Some(other) => format!("{other} at the same path is another volume"),
+                None => "the new settings do not have it under [volumes]".to_owned(),
+            };
+            (
+                format!("unmount:{name}"),
+                format!("This would unmount the volume {name} from {path}: {reason}."),
+            )
+        })
+    }
+}
+
+fn discard(path: &String) -> Finding {
+    let text = format!(
+        "This would discard the data in {path}, which is in no volume. Put it into one, or list it as `disposable` under [storage]; `temps status` has the lines for temps.toml."
+    );
+    (format!("discard:{path}"), text)
+}
+
+/// Returns why a directory whose `temps.toml` does not name `project` seems to hold another application.
+fn other_directory(new: &Origin, old: Option<&Origin>, project: &str) -> Option<String> {
+    if let Some(name) = &new.project {
+        // One directory can be deployed under several names.
+        let is_known = old.is_some_and(|old| old.project == new.project);
+        return (!is_known).then(|| format!("its temps.toml names project {name}"));
+    }
+    let old = old?;
+    let differs = |a: &Option<String>, b: &Option<String>| a.is_some() && b.is_some() && a != b;
+    if differs(&new.repository, &old.repository) {
+        Some(format!("{project} was deployed from another git repository"))
+    } else if differs(&new.directory, &old.directory) {
+        Some(format!("{project} was deployed from another directory of the repository"))
+    } else if old.has_file && !new.has_file && (new.repository.is_none() || old.repository.is_none()) {
+        Some(format!("this directory has no temps.toml, and that of {project} had one"))
+    } else {
+        None
+    }
+}
+
+/// Returns the name of a release's prebuilt image, without its tag or digest.
+fn image_name(release: &Release) -> Option<&str> {
+    let Source::Image { reference, .. } = &release.source else { return None };
+    let name = reference.split('@').next()?;
+    let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
+    (name != "sha256").then_some(name)
+}
