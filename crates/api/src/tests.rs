@@ -7,6 +7,7 @@ mod commands;
 mod dashboard;
 mod database_logs;
 mod deltas;
+mod domains;
 mod gate;
 mod history;
 mod http;

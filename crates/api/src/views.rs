@@ -1,5 +1,7 @@
 //! Converts cluster state to API messages.
 
+use std::collections::BTreeSet;
+
 use temps_core::command::{Outcome, Receipt, Resource};
 use temps_core::model::{
     Artifact, ArtifactKind, Cause, ClusterState, Commit, DEFAULT_ARCH, Deployment, DeploymentKind,
@@ -7,7 +9,7 @@ use temps_core::model::{
     ObservedState, Phase, Release, Role, SettingOverride, Source, Timings,
 };
 use temps_core::nodes::{capacity, outage, reach};
-use temps_core::routing::links;
+use temps_core::routing::{links, routes};
 use temps_core::text;
 use temps_core::text::summary::Disruptions;
 use temps_wire::proto;
@@ -138,6 +140,10 @@ impl<'a> ViewBuilder<'a> {
         let last_finished_deployment =
             deployments.find(|d| d.phase.is_terminal() && d.phase != Phase::Superseded);
         let serving = self.state.serving_release(e);
+        let mut hosts = release.map(|r| routes::hosts(self.state, e, &r.spec)).unwrap_or_default();
+        // A domain can be both added and listed in `[routes]`.
+        let mut seen = BTreeSet::new();
+        hosts.retain(|host| seen.insert(host.clone()));
         proto::EnvironmentStatus {
             project,
             environment,
@@ -145,9 +151,7 @@ impl<'a> ViewBuilder<'a> {
             commit: self.state.release(serving).and_then(|r| r.spec.commit.as_ref()).map(commit_to_proto),
             private: release.is_some_and(|r| r.spec.routes.is_private()),
             live: current_deployment.map(|d| self.deployment(d)),
-            hosts: release
-                .map(|r| temps_core::routing::routes::hosts(self.state, e, &r.spec))
-                .unwrap_or_default(),
+            hosts,
             processes: release
                 .map(|r| r.spec.processes.keys().map(process_status).collect())
                 .unwrap_or_default(),

@@ -5,6 +5,7 @@
 
 mod backoff;
 pub mod defaults;
+mod domains;
 mod traffic;
 mod upgrade;
 pub(crate) mod wording;

@@ -3,6 +3,7 @@
 
 pub mod acknowledged;
 pub mod address;
+pub mod certificates;
 pub mod clients;
 pub mod domains;
 pub mod host;

@@ -22,4 +22,5 @@ mod remote;
 mod remove;
 mod repositories;
 mod resources;
+mod shared_domain;
 mod trust;

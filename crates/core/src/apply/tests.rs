@@ -32,6 +32,8 @@ mod route_options;
 mod second_factor;
 mod secrets;
 mod settings;
+mod shared_certificates;
+mod shared_domains;
 
 #[derive(Clone, Default)]
 struct Cluster {

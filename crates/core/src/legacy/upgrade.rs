@@ -26,6 +26,10 @@ impl ApplyContext<'_> {
         if is_new(LogFormat::has_wall_clock_expiry) {
             self.adopt_wall_expiry();
         }
+        if is_new(LogFormat::shares_certificates) {
+            let ids: Vec<_> = self.state.tls.certificates.keys().copied().collect();
+            self.share_with_covered_environments(&ids);
+        }
     }
 
     /// Creates the records of volumes that were created before the log had such records.

@@ -2,8 +2,9 @@
 
 use super::{EXPIRY_NOTICE, List, Owner, ProblemKind as Kind, ProblemSeverity, days};
 use crate::access;
-use crate::model::{Certificate, CertificateOrigin, ClusterState, ProjectId, Repository};
+use crate::model::{Certificate, CertificateOrigin, ClusterState, Https, ProjectId, Repository};
 use crate::routing::domains::{self, DomainOrigin};
+use crate::routing::{certificates, routes};
 
 /// Keys in `Repository::problems` that are not specific to one branch or tag.
 const SHARED_PARTS: [&str; 3] =
@@ -21,7 +22,10 @@ fn add_certificates(list: &mut List<'_>) {
     let state = list.state;
     let (tls, soon) = (&state.tls, list.clocks.wall_now.saturating_add(EXPIRY_NOTICE));
     // Return early in the usual case, because listing all domains is expensive.
-    if tls.orders.is_empty() && tls.certificates.values().all(|certificate| certificate.not_after > soon) {
+    if tls.orders.is_empty()
+        && tls.lost_names.is_empty()
+        && tls.certificates.values().all(|certificate| certificate.not_after > soon)
+    {
         return;
     }
     let certificate_for = tls.certificates_by_name();
@@ -34,7 +38,7 @@ fn add_certificates(list: &mut List<'_>) {
     // Check the cluster's wildcard certificate even if no application uses it, because the dashboard may use
     // it.
     let wildcard = format!("*.{}", state.domain);
-    if certificate_for(&wildcard).is_some_and(|(_, certificate)| !domains::is_used(&names, certificate)) {
+    if certificate_for(&wildcard).is_some_and(|(id, _)| certificates::users(state, &names, id).is_empty()) {
         add(&wildcard, (Owner::Cluster, DomainOrigin::Default));
     }
 }
@@ -52,6 +56,9 @@ fn add_certificate(
     let time_left = certificate.map(|certificate| certificate.not_after.saturating_sub(list.clocks.wall_now));
     let (kind, text) = match (time_left, failure) {
         (None, Some(reason)) => (Kind::CertificateMissing, format!("{name} has no certificate: {reason}")),
+        (None, None) if state.tls.lost_names.contains(name) && expects_https(state, owner) => {
+            (Kind::CertificateRemoved, format!("{name} has no HTTPS, because its certificate was removed"))
+        }
         (Some(0), _) => (Kind::CertificateExpired, format!("the certificate of {name} has expired")),
         (Some(_), Some(reason)) => {
             (Kind::RenewalFailing, format!("the certificate of {name} cannot be renewed: {reason}"))
@@ -83,6 +90,13 @@ fn add_certificate(
     if !is_serving {
         problem.severity = ProblemSeverity::Warning;
     }
+}
+
+/// Whether the owner is an environment whose release redirects to HTTPS. `https = "optional"` accepts plain HTTP.
+fn expects_https(state: &ClusterState, owner: Owner) -> bool {
+    let Owner::Environment(id) = owner else { return false };
+    let release = state.environments.get(&id).and_then(|e| routes::effective_release(state, e));
+    release.is_some_and(|release| release.spec.routes.https == Https::Redirect)
 }
 
 fn add_tokens(list: &mut List<'_>) {

@@ -23,6 +23,7 @@ crate::named_enum! {
         AddressFailing = "address_failing",
         NoFailover = "no_failover",
         CertificateMissing = "certificate_missing",
+        CertificateRemoved = "certificate_removed",
         CertificateExpired = "certificate_expired",
         RenewalFailing = "renewal_failing",
         CertificateExpiring = "certificate_expiring",
@@ -154,7 +155,9 @@ impl ProblemKind {
             Self::CertificateMissing => {
                 (Problem, Area::Certificates, Event(Topic::CertificateFailed), Proceeds)
             }
-            Self::CertificateExpired => (Problem, Area::Certificates, Notice, Proceeds),
+            Self::CertificateRemoved | Self::CertificateExpired => {
+                (Problem, Area::Certificates, Notice, Proceeds)
+            }
             Self::RenewalFailing => (Warning, Area::Certificates, Event(Topic::CertificateFailed), Proceeds),
             Self::CertificateExpiring => {
                 (Warning, Area::Certificates, Event(Topic::CertificateExpiring), Proceeds)

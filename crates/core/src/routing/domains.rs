@@ -65,31 +65,12 @@ pub fn former_addresses<'a>(names: &'a DomainOwners, domain: &'a str) -> impl It
         .map(|(name, _)| name)
 }
 
-/// Whether a certificate covers a domain that is in use. A certificate uploaded for an environment must cover
-/// one of that environment's domains.
-pub(crate) fn is_used(names: &DomainOwners, certificate: &Certificate) -> bool {
-    covered(names, certificate)
-        .any(|owners| certificate.environment.is_none_or(|id| owners.contains_key(&id)))
-}
-
 /// Whether a certificate is the ACME wildcard of the cluster's domain. This certificate is kept even if no
 /// application uses it. The dashboard may need it, and ACME servers limit how often the same name can be
 /// ordered.
 pub(crate) fn is_cluster_wildcard(certificate: &Certificate, cluster_domain: &str) -> bool {
     certificate.origin == CertificateOrigin::Acme
         && certificate.names.iter().any(|name| name.strip_prefix("*.") == Some(cluster_domain))
-}
-
-/// Returns the environments that serve each name that a certificate covers. Exact names are looked up
-/// directly, so `names` is scanned only for a wildcard certificate.
-pub(crate) fn covered<'a>(
-    names: &'a DomainOwners,
-    certificate: &'a Certificate,
-) -> impl Iterator<Item = &'a BTreeMap<EnvironmentId, DomainOrigin>> {
-    let has_wildcard = certificate.names.iter().any(|name| name.starts_with("*."));
-    let scanned = has_wildcard.then_some(names).into_iter().flatten();
-    let by_wildcard = scanned.filter(|(name, _)| certificate.covers(name)).map(|(_, owners)| owners);
-    certificate.names.iter().filter_map(|name| names.get(name)).chain(by_wildcard)
 }
 
 /// Whether the name could be a public domain name, as opposed to an IP address, `localhost` or a single

@@ -284,12 +284,7 @@ pub(crate) fn claimed_routes(
     environment: &Environment,
     added: &AddedDomains<'_>,
 ) -> BTreeSet<(String, String)> {
-    let pending_releases = state.open_deployments_of(environment.id).map(|d| d.to);
-    environment
-        .current
-        .into_iter()
-        .chain(pending_releases)
-        .filter_map(|id| state.releases.get(&id))
+    claiming_releases(state, environment)
         .flat_map(|release| {
             let prefix = &release.spec.routes.path_prefix;
             hosts_including_added(state, environment, &release.spec.routes, added)
@@ -297,6 +292,15 @@ pub(crate) fn claimed_routes(
                 .map(move |host| (host, prefix.clone()))
         })
         .collect()
+}
+
+/// Returns an environment's current release, and those of its queued or active deployments.
+pub(crate) fn claiming_releases<'a>(
+    state: &'a ClusterState,
+    environment: &Environment,
+) -> impl Iterator<Item = &'a Release> {
+    let pending_releases = state.open_deployments_of(environment.id).map(|d| d.to);
+    environment.current.into_iter().chain(pending_releases).filter_map(|id| state.releases.get(&id))
 }
 
 /// Returns the HTTP instances of an environment that have been added to routing, each with its protocol.

@@ -1,11 +1,13 @@
 //! Host names that several projects share. A project that serves any path of a host receives all cookies for
 //! that host, so it needs the consent of the projects that already serve the host.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::address;
 use super::host::{covers_path, parent};
-use super::routes::{AddedDomains, claimed_routes};
-use crate::model::{ClusterState, EnvironmentId, Grant, Role, RouteRules, Spec};
+use super::routes::{self, AddedDomains, claimed_routes, claiming_releases};
+use crate::model::{ClusterState, Environment, EnvironmentId, Grant, Release, Role, RouteRules, Spec};
 
 /// An environment, and the path prefix that it serves on a host.
 type Claim = (EnvironmentId, String);
@@ -27,10 +29,12 @@ impl<'a> HostClaims<'a> {
                 index.claims_mut(host).push((environment.id, prefix));
             }
         }
-        // A manually added domain is reserved even if its environment has no release yet.
+        // An added domain reserves `/` while its environment has no release. Another environment may already
+        // serve that path, if the first deployment had a different prefix and has failed.
+        let is_shared = state.format().shares_added_domains();
         for (host, id) in state.domains.iter() {
             let claims = index.claims_mut(host.clone());
-            if !claims.iter().any(|(owner, _)| owner == id) {
+            if !claims.iter().any(|(owner, prefix)| owner == id || is_shared && prefix == "/") {
                 claims.push((*id, "/".to_owned()));
             }
         }
@@ -44,13 +48,22 @@ impl<'a> HostClaims<'a> {
         own: Option<EnvironmentId>,
         routes: &'r RouteRules,
     ) -> Option<(EnvironmentId, &'r String)> {
-        let owners = distinct_hosts(routes).flat_map(|host| {
-            let is_conflict = move |(id, prefix): &&Claim| {
-                *prefix == routes.path_prefix || self.state.domains.get(host) == Some(id)
-            };
-            self.claims_of(host).iter().filter(is_conflict).map(move |(id, _)| (*id, host))
-        });
-        owners.filter(|(id, _)| Some(*id) != own).min_by_key(|(id, _)| *id)
+        let owners = distinct_hosts(routes)
+            .filter_map(|host| Some((self.other_owner(own, host, &routes.path_prefix)?, host)));
+        owners.min_by_key(|(id, _)| *id)
+    }
+
+    /// Returns the oldest environment, other than `own`, that has claimed a host under this path prefix.
+    pub(crate) fn other_owner(
+        &self,
+        own: Option<EnvironmentId>,
+        host: &str,
+        prefix: &str,
+    ) -> Option<EnvironmentId> {
+        let sole_owner = self.state.domains.get(host).filter(|_| !self.state.format().shares_added_domains());
+        let claims =
+            self.claims_of(host).iter().filter(|(id, other)| other == prefix || sole_owner == Some(id));
+        claims.map(|(id, _)| *id).filter(|id| Some(*id) != own).min()
     }
 
     /// Returns the environments of other projects whose consent `project` needs to serve a host under a path
@@ -113,11 +126,50 @@ pub(crate) fn overlapping_hosts<'a>(
     claims.into_iter().flat_map(move |claims| claims.into_overlaps(project, &spec.routes))
 }
 
-/// Whether a token or user may approve host sharing on behalf of an environment's project. This requires the
-/// deployer role in that project.
-pub(crate) fn may_share_host(state: &ClusterState, actor: &str, environment: EnvironmentId) -> bool {
-    let project_role = |grant: &Grant| grant.project_role(state.project_of_environment(environment)?);
-    state.grant_of(actor).and_then(project_role) >= Some(Role::Deployer)
+/// Returns the hosts that an environment has with any release, and that `spec` would move to a new path prefix.
+/// These are its added domains and its default addresses.
+pub(crate) fn moving_hosts(state: &ClusterState, environment: &Environment, spec: &Spec) -> Vec<String> {
+    if !state.format().shares_added_domains() {
+        return Vec::new();
+    }
+    let releases: Vec<_> = claiming_releases(state, environment).collect();
+    let claimed: BTreeSet<_> = releases
+        .iter()
+        .filter(|release| release.spec.routes.path_prefix == spec.routes.path_prefix)
+        .flat_map(|release| routes::hosts(state, environment, &release.spec))
+        .collect();
+    let default_host = address::public_host(state, environment, &state.domain);
+    // An environment without a release gets another default address if its own is taken.
+    let is_default = |host: &String| {
+        !releases.is_empty()
+            && (default_host.as_ref() == Some(host) || environment.former_hosts.contains(host))
+    };
+    let mut hosts = routes::hosts(state, environment, spec);
+    hosts.retain(|host| {
+        !claimed.contains(host) && (state.domains.get(host) == Some(&environment.id) || is_default(host))
+    });
+    hosts
+}
+
+/// Whether the [`moving_hosts`] of a release can get its path prefix without a conflict, and without another
+/// project's consent.
+pub(crate) fn can_move_hosts(state: &ClusterState, project: &str, release: &Release) -> bool {
+    let Some(environment) = state.environments.get(&release.environment) else { return true };
+    let (claims, prefix) = (LazyCell::new(|| HostClaims::new(state)), &release.spec.routes.path_prefix);
+    moving_hosts(state, environment, &release.spec).iter().all(|host| {
+        claims.other_owner(Some(environment.id), host, prefix).is_none()
+            && claims.affected_environments(project, host, prefix).is_empty()
+    })
+}
+
+/// Whether a token or user may share a host or a certificate on behalf of an environment's project. This
+/// requires the deployer role in that project, or in the whole cluster if the environment no longer exists.
+pub(crate) fn may_share(state: &ClusterState, actor: &str, environment: EnvironmentId) -> bool {
+    let role = |grant: &Grant| match state.project_of_environment(environment) {
+        Some(project) => grant.project_role(project),
+        None => grant.global_role(),
+    };
+    state.grant_of(actor).and_then(role) >= Some(Role::Deployer)
 }
 
 fn distinct_hosts(routes: &RouteRules) -> impl Iterator<Item = &String> {

@@ -349,5 +349,11 @@ questions! {
         /// A deployment is cancelled if its environment stops during the watch period. In older formats, it
         /// succeeds.
         cancels_watched_deployments,
+        /// An added domain claims only its environment's path prefix, instead of the whole host. When that
+        /// prefix changes, all hosts of the environment are checked for conflicts.
+        shares_added_domains,
+        /// An uploaded certificate is kept for every environment that uses it, instead of only for the one that
+        /// it was uploaded for. The state records the names that have lost their certificate.
+        shares_certificates,
     }
 }

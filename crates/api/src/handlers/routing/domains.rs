@@ -1,5 +1,6 @@
 //! Handlers for domains, their certificates, ACME settings and reachability checks.
 
+mod access;
 pub(crate) mod cluster;
 pub(crate) mod reach;
 
@@ -45,27 +46,26 @@ pub(crate) async fn add(
 ) -> ApiResult<DomainChanged> {
     limits::check_environment(&request.project, &request.environment)?;
     let name = normalise_domain(&request.name)?;
-    let uploaded_cert = match (request.certificate.as_str(), request.key.as_str()) {
-        ("", "") => None,
-        (certificate, key) => Some(parse_certificate(context, &name, certificate, key)?),
-    };
-    if let Some(uploaded_cert) = &uploaded_cert {
-        authorize_certificate_names(context, &caller, &name, uploaded_cert)?;
+    if request.certificate.is_empty() && request.key.is_empty() {
+        return add_name(context, &caller, &request, &name).await;
     }
-    let command =
-        Command::AddDomain { project: request.project, environment: request.environment, name: name.clone() };
-    let response = propose_change(context, &caller, command).await?;
+    let mut uploaded_cert = parse_certificate(context, &name, &request.certificate, &request.key)?;
+    let state = context.read_fresh().await?;
+    let names = domains::names(&state);
+    access::authorize_upload(context, &caller, &state, &names, &name, &uploaded_cert)?;
+    let environment_in =
+        |state: &ClusterState| state.environment(&request.project, &request.environment).map(|e| e.id);
+    // Do not add a name that the environment already serves, because it would then outlive its entry in
+    // `temps.toml`.
+    let is_served =
+        environment_in(&state).zip(names.get(&name)).is_some_and(|(id, owners)| owners.contains_key(&id));
+    let needs_restart = !is_served && add_name(context, &caller, &request, &name).await?.needs_restart;
     let state = context.ledger.state();
-    let release = state.domains.get(&name).and_then(|id| state.live_release(state.environments.get(id)?));
-    let needs_restart = release.is_some_and(|release| temps_core::derived::uses_addresses(&release.spec));
-    let Some(mut uploaded_cert) = uploaded_cert else {
-        return Ok(DomainChanged { needs_restart: needs_restart && !response.no_change, ..response });
-    };
     // Older versions do not support certificates owned by an environment.
     if state.nodes.values().all(|node| LogFormat::of_program(&node.version).has_certificate_owners()) {
-        uploaded_cert.environment = state.domains.get(&name).copied();
+        uploaded_cert.environment = environment_in(&state);
     }
-    // Use a separate idempotency key, because `AddDomain` already used the caller's key.
+    // Use a separate idempotency key, because `AddDomain` may have used the caller's key.
     let key = caller.ledger_idempotency_key().map(|key| format!("{key}/certificate"));
     let command = Command::PutCertificate(uploaded_cert);
     let proposal = Proposal { key, actor: caller.actor(), command };
@@ -74,36 +74,37 @@ pub(crate) async fn add(
     Ok(DomainChanged { no_change: false, needs_restart })
 }
 
+async fn add_name(
+    context: &ApiContext,
+    caller: &Caller,
+    request: &AddDomainRequest,
+    name: &str,
+) -> ApiResult<DomainChanged> {
+    let (project, environment) = (request.project.clone(), request.environment.clone());
+    let command = Command::AddDomain { project, environment, name: name.to_owned() };
+    let response = propose_change(context, caller, command).await?;
+    let state = context.ledger.state();
+    let release = state.domains.get(name).and_then(|id| state.live_release(state.environments.get(id)?));
+    let uses_addresses = release.is_some_and(|release| temps_core::derived::uses_addresses(&release.spec));
+    Ok(DomainChanged { needs_restart: uses_addresses && !response.no_change, ..response })
+}
+
 pub(crate) async fn remove(
     context: &ApiContext,
     caller: Caller,
     request: RemoveDomainRequest,
 ) -> ApiResult<DomainChanged> {
     let name = normalise_domain(&request.name)?;
+    let state = context.read_fresh().await?;
     if !request.certificate_only {
+        access::authorize_domain_removal(context, &caller, &state, &name)?;
         return propose_change(context, &caller, Command::RemoveDomain { name }).await;
     }
-    let state = context.read_fresh().await?;
-    let Some((certificate_id, certificate)) = state.tls.certificate_for(&name) else {
+    let Some((certificate, _)) = state.tls.certificate_for(&name) else {
         return Err(Status::not_found(format!("{name} has no certificate")));
     };
-    // The certificate may also cover domains of other projects.
-    let owner = certificate.environment.and_then(|id| state.project_of_environment(id));
-    let names = domains::names(&state);
-    let is_allowed = match owner {
-        Some(project) => caller.grant.project_role(project) >= Some(Role::Deployer),
-        None => names
-            .keys()
-            .filter(|name| certificate.covers(name))
-            .all(|name| controls_domain(&state, &names, &caller, name)),
-    };
-    if !is_allowed {
-        context.record_forbidden(&caller, "removing a certificate", "it also serves other projects");
-        return Err(Status::permission_denied(format!(
-            "the certificate of {name} also serves other projects; to remove it, you need the deployer role in each of those projects"
-        )));
-    }
-    propose_change(context, &caller, Command::RemoveCertificate { certificate: certificate_id }).await
+    access::authorize_certificate_removal(context, &caller, &state, &name, certificate)?;
+    propose_change(context, &caller, Command::RemoveCertificate { certificate }).await
 }
 
 pub(crate) async fn list(
@@ -278,39 +279,6 @@ fn normalise_domain(text: &str) -> ApiResult<String> {
         return Err(invalid_domain_error("a domain must not contain a path"));
     }
     host::normalise_pattern(name).map_err(|e| invalid_domain_error(&e.to_string()))
-}
-
-/// Checks that the caller controls every name in the certificate. The certificate is served for all of those
-/// names, which may include the dashboard's.
-fn authorize_certificate_names(
-    context: &ApiContext,
-    caller: &Caller,
-    name: &str,
-    certificate: &Certificate,
-) -> ApiResult<()> {
-    let state = context.ledger.state();
-    let names = domains::names(&state);
-    let is_unauthorized =
-        |other_name: &str| other_name != name && !controls_domain(&state, &names, caller, other_name);
-    match certificate.names.iter().find(|other_name| is_unauthorized(other_name)) {
-        None => Ok(()),
-        Some(other_name) => {
-            context.record_forbidden(caller, "uploading a certificate", "it also covers other domains");
-            Err(Status::permission_denied(format!(
-                "the certificate also covers {other_name}, which is not one of your domains; add that domain first, or upload a certificate for {name} only. A user with a cluster-wide role can also upload this certificate"
-            )))
-        }
-    }
-}
-
-/// Returns whether the caller has the deployer role either cluster-wide or in every project that uses the
-/// domain.
-fn controls_domain(state: &ClusterState, names: &domains::DomainOwners, caller: &Caller, name: &str) -> bool {
-    let role_in_environment =
-        |id: &EnvironmentId| caller.grant.project_role(state.project_of_environment(*id)?);
-    let min_role =
-        names.get(name).and_then(|environments| environments.keys().map(role_in_environment).min()).flatten();
-    min_role.or_else(|| caller.grant.global_role()) >= Some(Role::Deployer)
 }
 
 fn parse_certificate(context: &ApiContext, name: &str, chain: &str, key: &str) -> ApiResult<Certificate> {

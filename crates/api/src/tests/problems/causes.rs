@@ -9,10 +9,10 @@ use temps_core::command::{
 };
 use temps_core::databases;
 use temps_core::model::{
-    Acme, Certificate, CertificateOrigin, CopyId, CronSchedule, DAY, DISK_FULL, DatabaseLink, DatabasePart,
-    ErrorLines, FailingTask, Forge, Instance, JobSpec, LegacyDefaults, Memory, Millis, NodeId, Order,
-    PartReport, ProcessSpec, Ratio, Redacted, Repository, RepositoryStatus, Role, UnsavedData, UnsavedKind,
-    WalArchiveStatus,
+    Acme, Certificate, CertificateId, CertificateOrigin, CopyId, CronSchedule, DAY, DISK_FULL, DatabaseLink,
+    DatabasePart, ErrorLines, FailingTask, Forge, Instance, JobSpec, LegacyDefaults, Memory, Millis, NodeId,
+    Order, PartReport, ProcessSpec, Ratio, Redacted, Repository, RepositoryStatus, Role, UnsavedData,
+    UnsavedKind, WalArchiveStatus,
 };
 use temps_core::problems::{Freshness, ProblemKind as Kind};
 use temps_ledger::wall_clock;
@@ -69,6 +69,10 @@ impl World {
             }
             Kind::CertificateMissing => self.fail_order(None),
             Kind::RenewalFailing => self.fail_order(Some(certificate(wall_clock() + 20 * DAY))),
+            Kind::CertificateRemoved => {
+                self.upload_certificate(wall_clock() + 90 * DAY);
+                self.write(Command::RemoveCertificate { certificate: CertificateId(1) });
+            }
             Kind::CertificateExpired => self.upload_certificate(wall_clock() - DAY),
             Kind::CertificateExpiring => self.upload_certificate(wall_clock() + 14 * DAY - MINUTE),
             Kind::TokenExpiring => {

@@ -47,7 +47,7 @@ pub enum DomainsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Remove a domain and its certificate
+    /// Remove a domain, and its certificate unless that is still in use
     #[command(visible_alias = "remove")]
     #[command(arg = ConfirmArgs::ignored())]
     Rm {

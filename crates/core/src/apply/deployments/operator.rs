@@ -285,6 +285,7 @@ impl ApplyContext<'_> {
         environment: &str,
         spec: &Spec,
     ) -> Result<(), Rejection> {
+        self.check_moving_hosts(project, self.state.environment(project, environment), spec)?;
         if spec.routes.domains.is_empty() && spec.routes.options.redirect_from.is_empty() {
             return Ok(());
         }
@@ -305,7 +306,8 @@ impl ApplyContext<'_> {
         kind: DeploymentKind,
         supersede: bool,
     ) -> DeploymentId {
-        self.drop_unclaimed_hosts(environment);
+        self.drop_unclaimed_hosts(environment, release);
+        self.share_wildcards_with_release(release);
         if let Some(queued_id) = self.state.queued_deployment(environment).map(|d| d.id) {
             self.end_deployment(queued_id, Phase::Superseded);
         }

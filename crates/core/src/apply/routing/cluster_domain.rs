@@ -4,8 +4,9 @@
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::Rejection;
 use crate::limits::MAX_FORMER_DOMAINS;
-use crate::model::{ClusterState, Environment, EnvironmentId};
+use crate::model::{ClusterState, Environment, EnvironmentId, ReleaseId};
 use crate::routing::domains::DomainOrigin;
+use crate::routing::shared_hosts::HostClaims;
 use crate::routing::{address, domains, host};
 
 /// Maximum length of the cluster's domain. A host name has at most 253 characters, and up to 64 of them are
@@ -69,7 +70,7 @@ impl ApplyContext<'_> {
     ///
     /// An environment has no routes before its first deployment, or if that deployment has failed. During
     /// that time its host names are not reserved, so other environments can take them.
-    pub(in crate::apply) fn drop_unclaimed_hosts(&mut self, id: EnvironmentId) {
+    pub(in crate::apply) fn drop_unclaimed_hosts(&mut self, id: EnvironmentId, release: ReleaseId) {
         let state = &*self.state;
         let Some(environment) = state
             .environments
@@ -84,6 +85,11 @@ impl ApplyContext<'_> {
                 *owner != id
                     && (*origin == DomainOrigin::Default || self.check_may_share_host(&host, *owner).is_err())
             });
+            let has_same_path = || {
+                let prefix = &state.releases.get(&release)?.spec.routes.path_prefix;
+                HostClaims::new(state).other_owner(Some(id), &host, prefix)
+            };
+            let is_taken = is_taken || self.format.shares_added_domains() && has_same_path().is_some();
             is_taken.then(|| address::numbered_label(&names, &host)).flatten()
         });
         if (label.is_some() || !environment.former_hosts.is_empty())
@@ -122,8 +128,10 @@ fn check_addresses_are_free(state: &ClusterState, domain: &str) -> Result<(), Re
     let names = domains::names(state);
     let owners = |name: &str| names.get(name).into_iter().flat_map(|owners| owners.keys().copied());
     let describe = |id: EnvironmentId| {
-        let environment = state.environments.get(&id).map_or("?", |e| e.name.as_str());
-        format!("{} ({environment})", state.project_of_environment(id).unwrap_or("?"))
+        let Some(environment) = state.environments.get(&id) else {
+            return "a removed environment".to_owned();
+        };
+        format!("{} ({})", state.project_of_environment(id).unwrap_or("?"), environment.name)
     };
     let conflict = |name: &str, owner: EnvironmentId, problem: &str| Rejection::Conflict {
         reason: format!(
@@ -149,15 +157,16 @@ fn check_addresses_are_free(state: &ClusterState, domain: &str) -> Result<(), Re
         }
         // Refuse a host name that is covered by another project's uploaded certificate, because that project
         // has the private key and could impersonate the host.
-        let uploader = certificate_for(&address)
-            .and_then(|(_, certificate)| state.environments.get(&certificate.environment?));
-        if !is_kept
-            && let Some(uploader) = uploader.filter(|uploader| uploader.project != environment.project)
-        {
+        let is_foreign = |id: &EnvironmentId| match state.environments.get(id) {
+            Some(uploader) => uploader.project != environment.project,
+            None => state.format().shares_certificates(),
+        };
+        let uploader = certificate_for(&address).and_then(|(_, certificate)| certificate.environment);
+        if !is_kept && let Some(uploader) = uploader.filter(is_foreign) {
             return Err(Rejection::Conflict {
                 reason: format!(
                     "a certificate of {} covers {address}, which would become the address of another project; remove it first with `temps domains rm NAME --certificate`",
-                    describe(uploader.id)
+                    describe(uploader)
                 ),
             });
         }

@@ -9,8 +9,8 @@ use crate::model::{
     Acme, Certificate, CertificateId, CertificateOrder, CertificateOrigin, Challenge, EnvironmentId,
     EventKind, Millis, Redacted,
 };
-use crate::routing::domains::{self, DomainOrigin, DomainOwners};
-use crate::routing::{host, shared_hosts};
+use crate::routing::domains::{self, DomainOrigin};
+use crate::routing::host;
 use crate::version::{FIRST_FORMAT, LogFormat};
 
 /// Maximum number of manually added domains. The same limit applies to certificates.
@@ -32,18 +32,15 @@ impl ApplyContext<'_> {
         validate::name("environment", environment)?;
         validate::check_domain(name, self.format)?;
         self.check_not_removing(project, environment)?;
-        let environment_id = self.state.environment(project, environment).map(|e| e.id);
+        let existing = self.state.environment(project, environment);
+        let environment_id = existing.map(|e| e.id);
         if environment_id.is_some() && self.state.domains.get(name) == environment_id.as_ref() {
             return unchanged();
         }
-        if let Some(other_env) = domains::names(self.state)
-            .get(name)
-            .and_then(|claims| claims.keys().find(|id| Some(**id) != environment_id).copied())
-        {
-            return Err(self.domain_taken_error(name, other_env));
-        }
-        for other in shared_hosts::HostClaims::new(self.state).affected_environments(project, name, "/") {
-            self.check_may_share_host(name, other)?;
+        if self.format.shares_added_domains() {
+            self.check_added_domain(project, existing, name)?;
+        } else {
+            self.check_exclusive_domain(project, environment_id, name)?;
         }
         if self.state.domains.len() >= MAX_DOMAINS_OR_CERTS {
             return Err(invalid(format!(
@@ -52,6 +49,7 @@ impl ApplyContext<'_> {
         }
         let id = self.ensure_environment(project, environment);
         Arc::make_mut(&mut self.state.domains).insert(name.to_owned(), id);
+        self.share_wildcards(id, &[name.to_owned()]);
         self.emit(
             None,
             Some(id),
@@ -60,45 +58,10 @@ impl ApplyContext<'_> {
         done()
     }
 
-    /// Checks that the caller may share `host` with another project. This requires the deployer role in that
-    /// project.
-    pub(in crate::apply) fn check_may_share_host(
-        &self,
-        host: &str,
-        other: EnvironmentId,
-    ) -> Result<(), Rejection> {
-        if !self.format.protects_shared_hosts() || shared_hosts::may_share_host(self.state, self.actor, other)
-        {
-            return Ok(());
-        }
-        Err(Rejection::Conflict {
-            reason: format!(
-                "the domain {host:?} overlaps with another project's domain, so it could receive that project's requests or cookies. Ask a deployer of both projects to add the domain"
-            ),
-        })
-    }
-
-    /// Builds the error for a domain that belongs to another environment.
-    pub(in crate::apply) fn domain_taken_error(&self, name: &str, other: EnvironmentId) -> Rejection {
-        let environment = self.state.environments.get(&other);
-        let project = self.state.project_of_environment(other).unwrap_or("?");
-        // Reveal the other project's name only if the caller has access to that project.
-        if self.state.grant_of(self.actor).is_some_and(|grant| grant.project_role(project).is_none()) {
-            let reason =
-                format!("the domain {name:?} belongs to another project; ask an admin of the cluster");
-            return Rejection::Conflict { reason };
-        }
-        Rejection::Conflict {
-            reason: format!(
-                "the domain {name:?} belongs to project {project:?}, environment {:?}; remove the domain from that environment first",
-                environment.map_or("?", |e| e.name.as_str())
-            ),
-        }
-    }
-
     pub(in crate::apply) fn remove_domain(&mut self, name: &str) -> ApplyResult {
+        let previous_names = domains::names(self.state);
         let Some(environment) = Arc::make_mut(&mut self.state.domains).remove(name) else {
-            return match domains::names(self.state).get(name) {
+            return match previous_names.get(name) {
                 Some(owners) if owners.values().any(|origin| *origin == DomainOrigin::Former) => {
                     Err(invalid(format!(
                         "{name} is an address under a former domain of the cluster; an admin can remove all of those with `temps cluster domain --forget {}`",
@@ -111,48 +74,14 @@ impl ApplyContext<'_> {
                 None => Err(not_found(format!("domain {name:?}"))),
             };
         };
-        self.state.tls.orders.remove(name);
-        let names = domains::names(self.state);
-        self.remove_unused_certificates(&names, |c| c.covers(name));
+        if self.format.shares_certificates() {
+            self.release_certificates(previous_names, None);
+        } else {
+            self.release_certificates_of_domain(name);
+        }
         let event = EventKind::DomainRemoved { name: name.to_owned(), actor: self.actor.to_owned() };
         self.emit(None, Some(environment), event);
         done()
-    }
-
-    /// Deletes the certificates and certificate orders for names in `previous_names` that are no longer
-    /// served. Also deletes the certificates that were uploaded for the `deleted` environment. A certificate
-    /// is always kept if a host name that is still served needs it.
-    pub(crate) fn release_certificates(
-        &mut self,
-        previous_names: DomainOwners,
-        deleted: Option<EnvironmentId>,
-    ) {
-        let names = domains::names(self.state);
-        let freed_names: DomainOwners =
-            previous_names.into_iter().filter(|(name, _)| !names.contains_key(name)).collect();
-        let is_unrelated = |c: &Certificate| match c.environment {
-            Some(owner) => Some(owner) != deleted,
-            None => domains::covered(&freed_names, c).next().is_none(),
-        };
-        let mut orders = std::mem::take(&mut self.state.tls.orders);
-        orders.retain(|name, _| domains::needs_certificate(self.state, &names, name));
-        self.state.tls.orders = orders;
-        self.remove_unused_certificates(&names, |c| !is_unrelated(c));
-    }
-
-    /// Removes the selected certificates, unless one of `names` or the cluster itself needs them.
-    fn remove_unused_certificates(
-        &mut self,
-        names: &DomainOwners,
-        is_selected: impl Fn(&Certificate) -> bool,
-    ) {
-        let keeps_wildcard = self.format.keeps_cluster_wildcard();
-        let cluster_domain = &self.state.domain;
-        Arc::make_mut(&mut self.state.tls.certificates).retain(|_, c| {
-            !is_selected(c)
-                || domains::is_used(names, c)
-                || keeps_wildcard && domains::is_cluster_wildcard(c, cluster_domain)
-        });
     }
 
     pub(in crate::apply) fn put_certificate(&mut self, certificate: &Certificate) -> ApplyResult {
@@ -166,8 +95,12 @@ impl ApplyContext<'_> {
     pub(in crate::apply) fn remove_certificate(&mut self, id: CertificateId) -> ApplyResult {
         let certificate = Arc::make_mut(&mut self.state.tls.certificates).remove(&id);
         let certificate = certificate.ok_or_else(|| not_found(format!("certificate {id}")))?;
+        if self.format.shares_certificates() {
+            self.record_removal(&domains::names(self.state), std::slice::from_ref(&certificate));
+        }
         let environment = certificate
             .environment
+            .filter(|id| !self.format.shares_certificates() || self.state.environments.contains_key(id))
             .or_else(|| self.first_owner(certificate.names.iter().map(String::as_str)));
         let event = EventKind::CertificateRemoved {
             names: certificate.names.into_iter().collect(),
@@ -374,12 +307,17 @@ impl ApplyContext<'_> {
             )));
         }
         tls.orders.retain(|name, _| !certificate.covers(name));
+        Arc::make_mut(&mut tls.lost_names).retain(|name| !certificate.covers(name));
         tls.last_certificate_id += 1;
         let id = CertificateId(tls.last_certificate_id);
         let names: Vec<_> = certificate.names.iter().cloned().collect();
         let environment = self.first_owner(names.iter().map(String::as_str));
         let event = EventKind::CertificateIssued { names, issuer: certificate.issuer.clone(), actor };
         Arc::make_mut(&mut self.state.tls.certificates).insert(id, certificate);
+        if self.format.shares_certificates() {
+            // Whoever uploads a certificate must be a deployer of every project that it covers.
+            self.share_with_covered_environments(&[id]);
+        }
         self.emit(None, environment, event);
         done()
     }

@@ -20,7 +20,7 @@ pub(super) fn set_node_version(cluster: &mut Cluster, version: &str) {
     version.clone_into(&mut cluster.state.nodes.get_mut(&NodeId(1)).unwrap().version);
 }
 
-fn create_token(cluster: &mut Cluster, name: &str, roles: &[(&str, Role)]) {
+pub(super) fn create_token(cluster: &mut Cluster, name: &str, roles: &[(&str, Role)]) {
     let grant = Grant::Projects(roles.iter().map(|(project, role)| ((*project).to_owned(), *role)).collect());
     cluster.write_ok(Command::CreateToken(NewToken {
         name: name.to_owned(),

@@ -19,6 +19,13 @@ pub struct Tls {
     pub acme: Option<Acme>,
     /// Pending and failed orders, by domain name.
     pub orders: BTreeMap<String, Order>,
+    /// For each uploaded wildcard certificate, the other environments that it is shared with. They keep it in
+    /// use after its own environment is gone.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shared_wildcards: Arc<BTreeMap<CertificateId, BTreeSet<EnvironmentId>>>,
+    /// The host names that have had no certificate since theirs was removed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost_names: Arc<BTreeSet<String>>,
 }
 
 impl Tls {
@@ -127,13 +134,17 @@ pub struct Certificate {
     pub issuer: String,
     #[serde(rename = "from")]
     pub origin: CertificateOrigin,
-    /// The environment that the certificate was uploaded for. If the certificate also covers domains of other
-    /// environments, those domains are not redirected to HTTPS.
+    /// The environment that the certificate was uploaded for, which may no longer exist. If a wildcard of the
+    /// certificate covers domains of other environments, those domains are not redirected to HTTPS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<EnvironmentId>,
 }
 
 impl Certificate {
+    pub(crate) fn has_wildcard(&self) -> bool {
+        self.names.iter().any(|name| name.starts_with("*."))
+    }
+
     /// Returns whether the certificate covers `name`, exactly or by wildcard.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
