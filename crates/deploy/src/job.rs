@@ -42,6 +42,8 @@ pub struct DeployJob {
     /// 0.7. They are stored for later display, because nobody sees the output when Temps deploys from a
     /// connected repository.
     pub(crate) stored_warnings: Vec<String>,
+    /// What packing left out because Git ignores it.
+    pub(crate) git_ignored: temps_project::bundle::GitIgnored,
 }
 
 impl DeployJob {
@@ -70,6 +72,7 @@ impl DeployJob {
             omits_project_file: false,
             affinity_package: None,
             stored_warnings: Vec::new(),
+            git_ignored: Default::default(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod delta;
 pub mod image;
+pub mod left_out;
 mod upload;
 
 use std::ops::ControlFlow;
@@ -54,10 +55,14 @@ impl Drop for StopOnDrop {
     }
 }
 
-pub async fn pack(screen: &mut Screen, job: &DeployJob, build_plan: &BuildPlan) -> Result<Bundle, Failure> {
+pub async fn pack(
+    screen: &mut Screen,
+    job: &mut DeployJob,
+    build_plan: &BuildPlan,
+) -> Result<Bundle, Failure> {
     let directory = job.directory.clone();
     report_generated_dockerfile(screen, job, build_plan);
-    let plan = build_plan.pack_plan(&directory).map_err(to_failure)?;
+    let plan = build_plan.pack_plan(&directory, &job.file.build).map_err(to_failure)?;
     let stop_guard = StopOnDrop(Arc::new(AtomicBool::new(false)));
     let should_stop = Arc::clone(&stop_guard.0);
     let (bytes_done, bytes_total) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
@@ -78,6 +83,7 @@ pub async fn pack(screen: &mut Screen, job: &DeployJob, build_plan: &BuildPlan) 
         .map_err(Failure::other)?;
     drop(stop_guard);
     let bundle = bundle.map_err(to_failure)?;
+    left_out::record(screen, job, &bundle);
     let files = if bundle.files == 1 { "1 file".to_owned() } else { format!("{} files", bundle.files) };
     screen.note(&format!("Packed {files} ({})", text::bytes(bundle.bytes)));
     Ok(bundle)

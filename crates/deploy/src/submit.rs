@@ -13,7 +13,7 @@ use crate::job::{DeployJob, PRODUCTION};
 use crate::outcome::{self, WaitOptions, WaitUntil, report_no_change};
 use crate::review::{AcceptBy, Review};
 use crate::screen::{ConfirmMode, Screen};
-use crate::source::{image, pack, send};
+use crate::source::{image, left_out, pack, send};
 use crate::watch::{self, wait_for_interrupt};
 use crate::{address, confirmation, databases, risks, runtimes, versions, warnings};
 
@@ -82,6 +82,7 @@ pub async fn follow(
     } else {
         outcome::wait(screen, client, accepted, options, address::site(job)).await?
     };
+    left_out::explain_failure(screen, job, code);
     if code == Code::Success {
         let availability_text =
             if options.until == WaitUntil::Accepted { "will be available" } else { "is available" };

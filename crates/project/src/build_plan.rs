@@ -7,6 +7,7 @@ use temps_core::model::{Artifact, ArtifactKind, RuntimeKind, Source};
 
 use crate::bundle::{Bundle, BundleError, PackPlan};
 use crate::detect::{self, DetectInput, DetectedProject};
+use crate::dockerfile::Dockerfile;
 use crate::file::{BuildRules, Builder, DOCKERFILE, FileError, Language, ProjectFile};
 use crate::{Directory, ProjectError, context, dockerfile, frameworks};
 
@@ -71,18 +72,24 @@ impl BuildPlan {
     ///
     /// # Errors
     /// [`BundleError`] if `.dockerignore` cannot be read.
-    pub fn pack_plan(&self, directory: &Directory) -> Result<PackPlan, BundleError> {
+    pub fn pack_plan(&self, directory: &Directory, build: &BuildRules) -> Result<PackPlan, BundleError> {
         match self {
             BuildPlan::Bundle => Ok(PackPlan::bundle()),
-            BuildPlan::Image { dockerfile, generated: None, extended: Some(text), .. } => {
-                Ok(PackPlan::build_context(dockerfile).replacing(dockerfile, text))
+            BuildPlan::Image { dockerfile, generated: None, extended, inputs, .. } => {
+                let (target, arguments) = (build.options.target.as_deref(), &build.options.args);
+                let copied = Dockerfile::parse_with_arguments(&inputs.dockerfile, target, arguments).inputs;
+                let plan = PackPlan::build_context(dockerfile).naming(copied);
+                Ok(match extended {
+                    Some(text) => plan.replacing(dockerfile, text),
+                    None => plan,
+                })
             }
-            BuildPlan::Image { dockerfile, generated: None, .. } => Ok(PackPlan::build_context(dockerfile)),
             BuildPlan::Image {
                 dockerfile,
                 generated: Some(DetectedProject { dockerfile: text, excludes, .. }),
                 ..
-            } => PackPlan::with_generated_dockerfile(directory, dockerfile, text, excludes),
+            } => Ok(PackPlan::with_generated_dockerfile(directory, dockerfile, text, excludes)?
+                .naming(output_path(build))),
         }
     }
 
@@ -212,8 +219,12 @@ fn plan_bundle(input: ProjectInput<'_>) -> Result<BuildPlan, ProjectError> {
 }
 
 pub(crate) fn plan_detected(tree: &detect::Tree, file: &ProjectFile) -> Result<BuildPlan, ProjectError> {
-    let mut detected_project = detect::detect(DetectInput { tree, file })
-        .map_err(|error| tree.skipped_manifest_warning().into_iter().fold(error, ProjectError::help))?;
+    let uploaded = tree.without_git_ignored(output_path(&file.build));
+    let mut detected_project = detect::detect(DetectInput { tree: &uploaded, file }).map_err(|error| {
+        let needs_ignored_files = detect::detect(DetectInput { tree, file }).is_ok();
+        let left_out = if needs_ignored_files { tree.git_ignored().explain() } else { Vec::new() };
+        left_out.into_iter().chain(tree.skipped_manifest_warning()).fold(error, ProjectError::help)
+    })?;
     detected_project.notes.extend(tree.skipped_manifest_warning());
     if let Some(text) = file.build.with_symlinks(&detected_project.dockerfile) {
         detected_project.dockerfile = text;
@@ -226,6 +237,12 @@ pub(crate) fn plan_detected(tree: &detect::Tree, file: &ProjectFile) -> Result<B
         inputs: PlanInputs { dockerfile: String::new(), tree: Some(tree.clone()) },
         optional_secrets,
     })
+}
+
+/// Returns the path of `[build] output` in the uploaded directory.
+fn output_path(build: &BuildRules) -> Option<String> {
+    let member = build.steps.member.as_deref().unwrap_or_default();
+    build.steps.output.as_ref().map(|output| dockerfile::resolve(member, output))
 }
 
 /// Builds the error for a missing but required `temps.toml`.

@@ -58,6 +58,15 @@ impl Dockerfile {
     /// Parses the instructions up to the end of the stage `target`, or all of them if there is no target.
     #[must_use]
     pub fn parse(text: &str, target: Option<&str>) -> Self {
+        Self::parse_with_arguments(text, target, &BTreeMap::new())
+    }
+
+    /// Like [`Self::parse`], with values that replace the defaults of `ARG` instructions.
+    pub(crate) fn parse_with_arguments(
+        text: &str,
+        target: Option<&str>,
+        values: &BTreeMap<String, String>,
+    ) -> Self {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let mut file = Self::default();
         let (mut stages, mut defaults) = (BTreeMap::new(), BTreeMap::new());
@@ -65,7 +74,7 @@ impl Dockerfile {
         let mut stage_count = 0;
         for line in Vec::from_iter(lines).join("\n").replace("\\\n", " ").lines() {
             let Some((instruction, arguments)) = line.split_once(char::is_whitespace) else { continue };
-            let words = split(&substitute(arguments, [&file.image.variables, &defaults]));
+            let words = split(&substitute(arguments, [&file.image.variables, values, &defaults]));
             match instruction.to_ascii_uppercase().as_str() {
                 // Do not mistake Python's `from x import y` in a here-document for a `FROM` instruction.
                 "FROM" if arguments.contains(" import ") => {}
@@ -155,7 +164,7 @@ fn assignments(words: &[String]) -> impl Iterator<Item = (String, String)> {
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
 }
 
-fn substitute(text: &str, scopes: [&BTreeMap<String, String>; 2]) -> String {
+fn substitute(text: &str, scopes: [&BTreeMap<String, String>; 3]) -> String {
     let (mut result, mut position) = (String::new(), 0);
     for found in find_all(r"\$\{(\w+)(?::-([^}]*))?\}|\$(\w+)", text) {
         let [braced, default, plain] = found.groups;

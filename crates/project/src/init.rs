@@ -245,7 +245,9 @@ mod tests {
             // Compare with the same processes, because the image also depends on the workers and the release
             // command.
             let detected_plan = plan(&ProjectFile { spec: file.spec, ..ProjectFile::default() }).unwrap();
-            let packed_files = |plan: build_plan::BuildPlan| format!("{:?}", plan.pack_plan(&directory));
+            let packed_files = |plan: build_plan::BuildPlan| {
+                format!("{:?}", plan.pack_plan(&directory, &Default::default()))
+            };
             assert_eq!(packed_files(initial_plan), packed_files(detected_plan), "{}", initial.project);
             compared += 1;
         }

@@ -12,6 +12,7 @@ mod failure_summary;
 mod fidelity;
 mod health;
 mod incidents;
+mod left_out;
 mod legacy_defaults;
 mod live;
 mod order;

@@ -11,6 +11,7 @@ mod deploying;
 mod domains;
 mod fake_cluster;
 mod import;
+mod left_out;
 mod lifecycle;
 mod live;
 mod metrics;

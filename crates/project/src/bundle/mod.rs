@@ -7,17 +7,23 @@
 
 mod checkout;
 mod contents;
+mod credentials;
 pub mod delta;
 mod dockerignore;
-mod ignore;
+mod git_filter;
+mod gitignore;
+mod left_out;
 mod link;
 mod mtime;
 mod pack;
+mod patterns;
 mod plan;
 mod progress;
 mod retime;
+mod tempsignore;
 #[cfg(test)]
 mod tests;
+mod upload_filter;
 mod walk;
 
 use std::fs::File;
@@ -25,11 +31,14 @@ use std::path::{Path, PathBuf};
 
 use temps_core::text;
 
+pub use credentials::Credential;
 pub(crate) use dockerignore::DockerIgnore;
-pub use ignore::{FILE_NAME as IGNORE_FILE, IgnoreError};
+pub use left_out::GitIgnored;
 pub use pack::pack;
+pub(crate) use patterns::PathKind;
 pub use plan::PackPlan;
-pub(crate) use plan::UploadFilter;
+pub use tempsignore::{FILE_NAME as IGNORE_FILE, IgnoreError};
+pub(crate) use upload_filter::UploadFilter;
 
 use crate::Directory;
 use walk::{Entry, EntryKind};
@@ -47,6 +56,9 @@ pub struct Bundle {
     pub bytes: u64,
     /// Number of files in the archive.
     pub files: usize,
+    pub git_ignored: GitIgnored,
+    /// The files that were left out because they contain a key or token of Temps.
+    pub credentials: Vec<(PathBuf, Credential)>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -95,10 +107,20 @@ pub enum BundleError {
 }
 
 impl BundleError {
+    /// Returns the error for an ignore file whose contents cannot be used.
+    fn invalid_file(
+        root: &Directory,
+        name: &str,
+        reason: impl std::error::Error + Send + Sync + 'static,
+    ) -> Self {
+        let source = std::io::Error::new(std::io::ErrorKind::InvalidData, reason);
+        Self::Read { path: root.path().join(name), source }
+    }
+
     /// Converts an I/O error on `path`, which is relative to `root`.
     fn from_io(root: &Directory, path: &Path, source: std::io::Error) -> Self {
         if source.kind() == std::io::ErrorKind::PermissionDenied && !path.as_os_str().is_empty() {
-            let line = ignore::pattern_for(path);
+            let line = tempsignore::pattern_for(path);
             return Self::PermissionDenied {
                 path: path.to_owned(),
                 line,

@@ -5,12 +5,11 @@
 //! copy of a file that changed but kept its size.
 
 use std::io::{self, Read};
-use std::path::Path;
 
 use sha2::{Digest, Sha256};
 
 use super::BundleError;
-use super::contents::{self, LineEndings};
+use super::contents;
 use super::progress::ProgressCounter;
 use super::walk::{Entry, EntryKind, is_not_found};
 use crate::Directory;
@@ -20,14 +19,17 @@ use crate::Directory;
 const MIN_MTIME: u64 = 1_000_000_000;
 /// Range of possible mtimes in seconds: a power of two, a little over eight years.
 const MTIME_RANGE: u64 = 1 << 28;
+const CHUNK_BYTES: usize = 128 << 10;
 
-/// Returns the mtime for all entries, in Unix seconds.
+/// Returns the mtime for all entries, in Unix seconds. Passes each file and its first bytes to `inspect`, which
+/// saves reading small files once more.
 pub(super) fn from_contents(
     root: &Directory,
     entries: &[Entry],
     counter: &mut ProgressCounter<'_, '_>,
+    mut inspect: impl FnMut(&Entry, &[u8]),
 ) -> Result<u64, BundleError> {
-    let mut hasher = Sha256::new();
+    let (mut hasher, mut chunk) = (Sha256::new(), Vec::with_capacity(CHUNK_BYTES));
     for entry in entries {
         let path = entry.path.as_os_str().as_encoded_bytes();
         hasher.update((path.len() as u64).to_be_bytes());
@@ -41,11 +43,25 @@ pub(super) fn from_contents(
             EntryKind::Generated(content) => {
                 hasher.update(b"f-");
                 hasher.update(content);
+                inspect(entry, content);
             }
             EntryKind::File { source, bytes, executable, line_endings } => {
                 hasher.update(if *executable { b"fx" } else { b"f-" });
                 hasher.update(bytes.to_be_bytes());
-                hash_file(root, source, *bytes, *line_endings, &mut hasher, counter)?;
+                let read_error = |error| BundleError::from_io(root, source, error);
+                // Like packing, this ignores data appended after the file was listed.
+                let mut file = match contents::open(root, source, *line_endings) {
+                    Ok((file, _)) => file.take(*bytes),
+                    Err(error) if is_not_found(&error) => continue,
+                    Err(error) => return Err(read_error(error)),
+                };
+                read_chunk(&mut file, &mut chunk).map_err(read_error)?;
+                inspect(entry, &chunk);
+                while !chunk.is_empty() {
+                    hasher.update(&chunk);
+                    counter.add_bytes(chunk.len())?;
+                    read_chunk(&mut file, &mut chunk).map_err(read_error)?;
+                }
             }
         }
     }
@@ -54,30 +70,8 @@ pub(super) fn from_contents(
     Ok(MIN_MTIME + prefix % MTIME_RANGE)
 }
 
-/// Hashes the first `bytes` bytes of a file. Like packing, this ignores data appended after the file was
-/// listed.
-fn hash_file(
-    root: &Directory,
-    path: &Path,
-    bytes: u64,
-    line_endings: LineEndings,
-    hasher: &mut Sha256,
-    counter: &mut ProgressCounter<'_, '_>,
-) -> Result<(), BundleError> {
-    let mut file = match contents::open(root, path, line_endings) {
-        Ok((file, _)) => file.take(bytes),
-        Err(e) if is_not_found(&e) => return Ok(()),
-        Err(source) => return Err(BundleError::from_io(root, path, source)),
-    };
-    let mut buffer = vec![0; 128 * 1024];
-    loop {
-        let n = match file.read(&mut buffer) {
-            Ok(0) => return Ok(()),
-            Ok(n) => n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
-            Err(source) => return Err(BundleError::from_io(root, path, source)),
-        };
-        hasher.update(&buffer[..n]);
-        counter.add_bytes(n)?;
-    }
+/// Replaces `chunk` with the next bytes of the file. It is left empty at the end.
+fn read_chunk(file: &mut impl Read, chunk: &mut Vec<u8>) -> io::Result<usize> {
+    chunk.clear();
+    file.take(CHUNK_BYTES as u64).read_to_end(chunk)
 }

@@ -11,6 +11,7 @@ use tar::{Builder, EntryType, Header};
 use temps_core::text;
 
 use super::contents::{self, LineEndings};
+use super::credentials::{self, Credential};
 use super::plan::PackPlan;
 use super::progress::{ProgressCallback, ProgressCounter};
 use super::walk::{Entry, EntryKind, is_not_found, walk};
@@ -59,14 +60,27 @@ fn pack_once(
     if !root.is_dir() {
         return Err(BundleError::NotADirectory { path: root.path().to_owned() });
     }
-    let entries = walk(root, plan)?;
-    let mut file_count = entries.iter().filter(|entry| entry.kind != EntryKind::Directory).count();
-    if file_count == plan.generated_files().len() {
+    let (mut entries, git_ignored) = walk(root, plan)?;
+    let mut credentials = BTreeMap::new();
+    let mut counter = ProgressCounter { bytes_read: 0, total: 0, progress };
+    // The mtime must not depend on a file that is left out, so it is computed again if one is found.
+    let mtime = loop {
+        (counter.bytes_read, counter.total) = (0, entries.iter().map(entry_size).sum::<u64>() * 2);
+        let known_count = credentials.len();
+        let mtime = mtime::from_contents(root, &entries, &mut counter, |entry, contents| {
+            if entry_size(entry) <= credentials::MAX_FILE_BYTES {
+                credentials.extend(Credential::find(contents).map(|found| (entry.path.clone(), found)));
+            }
+        })?;
+        if credentials.len() == known_count {
+            break mtime;
+        }
+        entries.retain(|entry| !credentials.contains_key(&entry.path));
+    };
+    if !entries.iter().any(|entry| matches!(entry.kind, EntryKind::File { .. } | EntryKind::Link(_))) {
         return Err(BundleError::Empty { path: root.path().to_owned() });
     }
-    let total = entries.iter().map(entry_size).sum::<u64>() * 2;
-    let mut counter = ProgressCounter { bytes_read: 0, total, progress };
-    let mtime = mtime::from_contents(root, &entries, &mut counter)?;
+    let mut file_count = entries.iter().filter(|entry| entry.kind != EntryKind::Directory).count();
     let write_error = |source| BundleError::Write { source };
     let encoder = tempfile::tempfile().and_then(|file| compressor(file, limit)).map_err(write_error)?;
     let mut archive = Builder::new(encoder);
@@ -83,6 +97,8 @@ fn pack_once(
         digest: hex::encode(writer.hasher.finalize()),
         bytes: writer.bytes_written,
         files: file_count,
+        git_ignored,
+        credentials: credentials.into_iter().collect(),
     })
 }
 

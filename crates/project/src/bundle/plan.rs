@@ -1,10 +1,14 @@
 //! Decides which files are excluded from a bundle and which generated files are added.
 
-use std::io::{Error, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::dockerignore::{self, DockerIgnore};
-use super::ignore::{self, PathKind, TempsIgnore};
+use super::git_filter::GitFilter;
+use super::gitignore::GitIgnore;
+use super::left_out::GitIgnored;
+use super::patterns::PathKind;
+use super::tempsignore::{self, TempsIgnore};
 use super::{BundleError, EntryKind};
 use crate::{Directory, text_file};
 
@@ -17,6 +21,8 @@ pub struct PackPlan {
     is_build_context: bool,
     /// Files that are packed even if an ignore file excludes them, relative to the root.
     required_files: Vec<PathBuf>,
+    /// Paths that are packed even if Git ignores them, relative to the root. They may have wildcards.
+    named_paths: Vec<String>,
     /// Default exclusions in `.dockerignore` syntax, applied before the project's own patterns.
     default_excludes: String,
     /// Generated files and their contents. They replace existing files at the same path.
@@ -39,6 +45,17 @@ impl PackPlan {
             dockerfile_ignore_path(dockerfile),
         ];
         Self { is_build_context: true, required_files, ..Self::default() }
+    }
+
+    /// Returns the plan for a build context whose Dockerfile has not been generated yet.
+    pub(super) fn with_default_excludes(patterns: &[&str]) -> Self {
+        Self { is_build_context: true, default_excludes: patterns.join("\n"), ..Self::default() }
+    }
+
+    /// Packs these paths even if Git ignores them.
+    pub(crate) fn naming(mut self, paths: impl IntoIterator<Item = String>) -> Self {
+        self.named_paths.extend(paths);
+        self
     }
 
     /// Makes the bundle contain `text` at `path`, instead of the file on disk.
@@ -78,17 +95,20 @@ impl PackPlan {
         })
     }
 
-    pub(super) fn generated_files(&self) -> &[(PathBuf, Vec<u8>)] {
-        &self.generated_files
-    }
-
     pub(super) fn load_rules(&self, root: &Directory) -> Result<IgnoreRules, BundleError> {
-        let temps_ignore = match read_patterns(root, ignore::FILE_NAME)? {
-            Some(text) => TempsIgnore::parse(&text)?,
-            None => TempsIgnore::default(),
-        };
+        let temps_ignore =
+            TempsIgnore::parse(root, &read_patterns(root, tempsignore::FILE_NAME)?.unwrap_or_default())?;
         let docker_ignore = if self.is_build_context { Some(self.docker_patterns(root)?) } else { None };
-        Ok(IgnoreRules { temps_ignore, docker_ignore, required_files: self.required_files.clone() })
+        // Git tracks every file of a pushed commit, so it ignores none.
+        let git_filter =
+            (!root.is_confined()).then(|| GitFilter::load(root, &self.named_paths, &temps_ignore));
+        Ok(IgnoreRules {
+            git_filter: git_filter.transpose()?,
+            temps_ignore,
+            temps_ignore_path: root.path().join(tempsignore::FILE_NAME),
+            docker_ignore,
+            required_files: self.required_files.clone(),
+        })
     }
 
     /// Loads the Docker patterns. `<Dockerfile>.dockerignore` takes precedence over the root `.dockerignore`.
@@ -110,13 +130,11 @@ fn dockerfile_ignore_path(dockerfile: &str) -> PathBuf {
 }
 
 /// Reads an ignore file and strips any byte-order mark, which would break the first pattern.
-fn read_patterns(root: &Directory, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
+pub(super) fn read_patterns(root: &Directory, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
     let Some(text) = read_optional(root, name)? else { return Ok(None) };
-    let text = text_file::normalize_encoding(text).map_err(|reason| BundleError::Read {
-        path: root.path().join(name),
-        source: Error::new(ErrorKind::InvalidData, reason),
-    })?;
-    Ok(Some(text))
+    text_file::normalize_encoding(text)
+        .map(Some)
+        .map_err(|error| BundleError::invalid_file(root, name, error))
 }
 
 fn read_optional(root: &Directory, name: &str) -> Result<Option<Vec<u8>>, BundleError> {
@@ -131,31 +149,12 @@ fn read_optional(root: &Directory, name: &str) -> Result<Option<Vec<u8>>, Bundle
 /// The combined exclusion rules for a directory.
 #[derive(Debug)]
 pub(super) struct IgnoreRules {
+    /// `None` for a pushed commit.
+    git_filter: Option<GitFilter>,
     temps_ignore: TempsIgnore,
+    temps_ignore_path: PathBuf,
     docker_ignore: Option<DockerIgnore>,
     required_files: Vec<PathBuf>,
-}
-
-/// Predicts which files a build with a generated Dockerfile receives.
-#[derive(Debug)]
-pub(crate) struct UploadFilter(Option<IgnoreRules>);
-
-impl UploadFilter {
-    /// An unreadable ignore file excludes nothing here, because packing reports it.
-    pub(crate) fn load(root: &Directory, default_excludes: &[&str]) -> Self {
-        let default_excludes = default_excludes.join("\n");
-        Self(
-            PackPlan { is_build_context: true, default_excludes, ..PackPlan::default() }
-                .load_rules(root)
-                .ok(),
-        )
-    }
-
-    pub(crate) fn includes(&self, file: &str) -> bool {
-        self.0
-            .as_ref()
-            .is_none_or(|rules| rules.classify(Path::new(file), PathKind::Other) == Inclusion::Include)
-    }
 }
 
 /// Whether an entry is packed.
@@ -163,15 +162,53 @@ impl UploadFilter {
 pub(super) enum Inclusion {
     Include,
     Exclude,
+    /// The entry is excluded only because Git ignores it.
+    GitIgnored,
     /// The directory is excluded, but some of its contents may be included.
     Descend,
 }
 
 impl IgnoreRules {
-    pub(super) fn classify(&self, path: &Path, kind: PathKind) -> Inclusion {
+    pub(super) fn classify(&self, path: &Path, kind: PathKind) -> Result<Inclusion, BundleError> {
         if self.required_files.iter().any(|required| required == path) {
-            return Inclusion::Include;
+            return Ok(Inclusion::Include);
         }
+        let inclusion = match self.classify_by_ignore_files(path, kind) {
+            Inclusion::Exclude => Inclusion::Exclude,
+            inclusion => match self.classify_by_git(path, kind)? {
+                Inclusion::Include => inclusion,
+                by_git => by_git,
+            },
+        };
+        let contains_required = || {
+            kind == PathKind::Directory
+                && self.required_files.iter().any(|required| required.starts_with(path))
+        };
+        Ok(if inclusion != Inclusion::Include && contains_required() {
+            Inclusion::Descend
+        } else {
+            inclusion
+        })
+    }
+
+    pub(super) fn classify_by_git(&self, path: &Path, kind: PathKind) -> Result<Inclusion, BundleError> {
+        let filter = self.git_filter.as_ref();
+        filter.map_or(Ok(Inclusion::Include), |filter| filter.classify(path, kind, &self.temps_ignore))
+    }
+
+    pub(super) fn git(&self) -> Option<&GitIgnore> {
+        self.git_filter.as_ref().map(|filter| &filter.git)
+    }
+
+    /// Summarizes the entries that were classified as [`Inclusion::GitIgnored`].
+    pub(super) fn git_ignored(&self, entries: &[(PathBuf, PathKind)]) -> GitIgnored {
+        let knows_tracked_files =
+            entries.is_empty() || self.git().is_some_and(GitIgnore::knows_tracked_files);
+        GitIgnored::new(entries, self.temps_ignore_path.clone(), knows_tracked_files)
+    }
+
+    /// Applies `.tempsignore` and `.dockerignore`.
+    fn classify_by_ignore_files(&self, path: &Path, kind: PathKind) -> Inclusion {
         // An excluded directory is still entered if it holds a required file, so check the ancestors to
         // exclude its other contents.
         let ancestors = || path.ancestors().skip(1).filter(|ancestors| !ancestors.as_os_str().is_empty());
@@ -185,18 +222,13 @@ impl IgnoreRules {
             !in_tempsignore
                 && self.docker_ignore.as_ref().is_some_and(|docker| docker.may_include_below(path))
         };
-        let contains_required = || self.required_files.iter().any(|required| required.starts_with(path));
-        if kind == PathKind::Directory && (contains_required() || may_include()) {
-            Inclusion::Descend
-        } else {
-            Inclusion::Exclude
-        }
+        if kind == PathKind::Directory && may_include() { Inclusion::Descend } else { Inclusion::Exclude }
     }
 }
 
 /// Adds the generated files to the directory's entries.
 pub(super) fn add_generated_files(plan: &PackPlan, entries: &mut Vec<super::Entry>) {
-    for (path, content) in plan.generated_files() {
+    for (path, content) in &plan.generated_files {
         let is_on_path = |entry: &super::Entry| path.starts_with(&entry.path);
         // Remove any entry at the generated file's path, and any file that is in the way of the generated
         // file's parent directories.

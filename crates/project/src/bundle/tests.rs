@@ -10,7 +10,9 @@ use super::{Bundle, BundleError, PackPlan, pack};
 use crate::Directory;
 
 mod checkouts;
+mod credentials;
 mod deltas;
+mod git_ignored;
 mod working_dir;
 
 fn project_dir(files: &[(&str, &str)]) -> tempfile::TempDir {
@@ -54,6 +56,14 @@ fn list_entries(bundle: Bundle) -> Vec<String> {
         format!("{mode:o} {path}{link} {text}").trim_end().to_owned()
     });
     entries.collect()
+}
+
+/// Lists the paths of all entries but directories.
+fn file_paths(bundle: Bundle) -> Vec<String> {
+    let mut archive = tar::Archive::new(zstd::Decoder::new(bundle.file).unwrap());
+    let entries = archive.entries().unwrap().map(Result::unwrap);
+    let files = entries.filter(|entry| !entry.header().entry_type().is_dir());
+    files.map(|entry| entry.path().unwrap().display().to_string()).collect()
 }
 
 /// Returns the mtime of the first entry.

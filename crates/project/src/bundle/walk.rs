@@ -10,7 +10,8 @@ use cap_std::fs::{FileType, Metadata};
 
 use super::checkout::Checkout;
 use super::contents::{self, LineEndings};
-use super::ignore::PathKind;
+use super::left_out::GitIgnored;
+use super::patterns::PathKind;
 use super::plan::{Inclusion, PackPlan, add_generated_files};
 use super::{BundleError, link};
 use crate::Directory;
@@ -65,12 +66,12 @@ struct StackFrame {
 }
 
 /// Returns all entries under `root` that are not excluded, sorted by name, with each directory before its
-/// contents. Generated files come last.
-pub(super) fn walk(root: &Directory, plan: &PackPlan) -> Result<Vec<Entry>, BundleError> {
+/// contents. Generated files come last. Also returns what was left out because Git ignores it.
+pub(super) fn walk(root: &Directory, plan: &PackPlan) -> Result<(Vec<Entry>, GitIgnored), BundleError> {
     let rules = plan.load_rules(root)?;
     let checkout = Checkout::load(root);
     let list = |directory: &Location| list_dir(root, &checkout, directory);
-    let mut entries = Vec::new();
+    let (mut entries, mut git_ignored) = (Vec::new(), Vec::new());
     // Use an explicit stack so that maliciously deep directories cannot overflow the call stack.
     let mut stack = vec![StackFrame { unvisited: list(&Location::default())?, deferred_path: None }];
     while let Some(frame) = stack.last_mut() {
@@ -87,8 +88,9 @@ pub(super) fn walk(root: &Directory, plan: &PackPlan) -> Result<Vec<Entry>, Bund
             continue;
         }
         let path_kind = if metadata.is_dir() { PathKind::Directory } else { PathKind::Other };
-        match rules.classify(&location.path, path_kind) {
+        match rules.classify(&location.path, path_kind)? {
             Inclusion::Exclude => {}
+            Inclusion::GitIgnored => git_ignored.push((location.path, path_kind)),
             Inclusion::Descend => match list(&location) {
                 Ok(unvisited) => stack.push(StackFrame { unvisited, deferred_path: Some(location.path) }),
                 // Ignore the error, because the directory is excluded anyway.
@@ -110,7 +112,7 @@ pub(super) fn walk(root: &Directory, plan: &PackPlan) -> Result<Vec<Entry>, Bund
         }
     }
     add_generated_files(plan, &mut entries);
-    Ok(entries)
+    Ok((entries, rules.git_ignored(&git_ignored)))
 }
 
 /// Returns whether the file disappeared after it was listed. Servers and editors may change the directory at

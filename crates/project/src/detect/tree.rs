@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Read;
 use std::rc::Rc;
 
-use crate::bundle::UploadFilter;
+use crate::bundle::{GitIgnored, PathKind, UploadFilter};
 use crate::parse_cost::{self, MAX_PARSED_BYTES};
 use crate::{Directory, text_file};
 
@@ -38,6 +38,8 @@ pub(crate) struct Tree {
     /// The path of this tree within the scanned directory: empty, or ending with `/`.
     prefix: String,
     source: Option<Rc<Source>>,
+    /// The upload rules of the scanned directory, which are loaded on first use.
+    filter: Rc<OnceCell<UploadFilter>>,
 }
 
 #[derive(Debug)]
@@ -47,7 +49,6 @@ struct Source {
     remaining_parsed_bytes: Cell<usize>,
     first_skipped_manifest: OnceCell<String>,
     unread_files: RefCell<BTreeMap<String, String>>,
-    filter: OnceCell<UploadFilter>,
 }
 
 impl Tree {
@@ -58,7 +59,7 @@ impl Tree {
     /// Returns a file's contents with LF line endings and no byte-order mark, or an empty string if the file
     /// is missing, unreadable or too expensive to parse.
     pub(crate) fn text(&self, path: &str) -> &str {
-        let read = || self.source.as_ref().map(|source| source.read(&format!("{}{path}", self.prefix)));
+        let read = || self.source.as_ref().map(|source| source.read(&self.full_path(path)));
         self.files.get(path).map_or("", |text| text.get_or_init(|| read().unwrap_or_default()))
     }
 
@@ -103,14 +104,54 @@ impl Tree {
         self.paths_with_prefix(&format!("{path}/")).next().is_some()
     }
 
-    /// Returns whether a file exists and reaches the build. It does not if an ignore file excludes it, or if it
+    /// Returns whether a file exists and reaches the build. It does not if Git or an ignore file excludes it, or if it
     /// is a `.env` file that `.dockerignore` does not include with `!`.
     pub(crate) fn is_uploaded(&self, path: &str) -> bool {
-        let is_included = |source: &Rc<Source>| {
-            let filter = source.filter.get_or_init(|| UploadFilter::load(&source.root, &super::DOTENV_FILES));
-            filter.includes(&format!("{}{path}", self.prefix))
-        };
-        self.has_file(path) && self.source.as_ref().is_none_or(is_included)
+        self.has_file(path) && self.filter().is_none_or(|filter| filter.includes(&self.full_path(path)))
+    }
+
+    /// Returns whether a file is not uploaded because Git ignores it.
+    pub(crate) fn is_left_out_by_git(&self, path: &str) -> bool {
+        self.filter().is_some_and(|filter| filter.is_left_out_by_git(&self.full_path(path)))
+    }
+
+    /// Returns the tree without the files that Git ignores, apart from the build's `output`.
+    pub(crate) fn without_git_ignored(&self, output: Option<String>) -> Self {
+        let mut tree = self.clone();
+        if let (Some(source), Some(output)) = (&self.source, output) {
+            tree.filter =
+                Rc::new(UploadFilter::load(&source.root, &super::DOTENV_FILES, vec![output]).into());
+        }
+        let mut files = std::mem::take(&mut tree.files);
+        files.retain(|path, _| !tree.is_left_out_by_git(path));
+        Self { files, ..tree }
+    }
+
+    pub(crate) fn git_ignored(&self) -> GitIgnored {
+        let paths = Vec::from_iter(self.paths().map(|path| self.full_path(path)));
+        self.filter().map(|filter| filter.git_ignored(paths.iter().map(String::as_str))).unwrap_or_default()
+    }
+
+    /// Returns whether Git's patterns match a path, which need not exist. The result is the same for a
+    /// checkout and for its pushed commit.
+    pub(crate) fn matches_gitignore(&self, path: &str, kind: PathKind) -> bool {
+        self.filter().is_some_and(|filter| filter.matches_gitignore(&self.full_path(path), kind))
+    }
+
+    /// Returns the text of Git's excluding patterns that apply in a directory, for guessing unknown paths.
+    pub(super) fn gitignore_patterns(&self, directory: &str) -> Vec<String> {
+        self.filter()
+            .map(|filter| filter.gitignore_patterns(self.full_path(directory).trim_end_matches('/')))
+            .unwrap_or_default()
+    }
+
+    fn filter(&self) -> Option<&UploadFilter> {
+        let Some(source) = &self.source else { return self.filter.get() };
+        Some(self.filter.get_or_init(|| UploadFilter::load(&source.root, &super::DOTENV_FILES, Vec::new())))
+    }
+
+    fn full_path(&self, path: &str) -> String {
+        format!("{}{path}", self.prefix)
     }
 
     /// Returns the entries of `paths` that a `COPY` instruction can name.
@@ -126,15 +167,25 @@ impl Tree {
             files: self.paths_with_prefix(&prefix).map(entry).collect(),
             prefix: format!("{}{prefix}", self.prefix),
             source: self.source.clone(),
+            filter: Rc::clone(&self.filter),
         }
     }
 
     #[cfg(test)]
     pub(super) fn from_files(files: &[(&str, &str)]) -> Self {
+        let filter = Rc::new(OnceCell::new());
+        if let Some((path, text)) = files.iter().find(|(path, _)| path.ends_with(".gitignore")) {
+            let (root, directory) = (tempfile::tempdir().unwrap(), super::split_path(path).0);
+            std::fs::create_dir_all(root.path().join(directory)).unwrap();
+            std::fs::write(root.path().join(path), text).unwrap();
+            // Make the filter read the file before it is deleted.
+            let load = || UploadFilter::load(&Directory::local(root.path()), &[], Vec::new());
+            filter.get_or_init(load).gitignore_patterns(directory);
+        }
         let files = files
             .iter()
             .map(|(path, text)| ((*path).to_owned(), Rc::new(OnceCell::from((*text).to_owned()))));
-        Self { files: files.collect(), ..Self::default() }
+        Self { files: files.collect(), filter, ..Self::default() }
     }
 }
 
@@ -219,9 +270,8 @@ pub(super) fn scan_to_depth(root: &Directory, depth: usize) -> Tree {
         remaining_parsed_bytes: Cell::new(MAX_PARSED_BYTES),
         first_skipped_manifest: OnceCell::new(),
         unread_files: RefCell::default(),
-        filter: OnceCell::new(),
     };
-    Tree { files, prefix: String::new(), source: Some(Rc::new(source)) }
+    Tree { files, prefix: String::new(), source: Some(Rc::new(source)), filter: Rc::default() }
 }
 
 fn is_scanned(directory: &str) -> bool {

@@ -80,10 +80,11 @@ The build context is the directory containing temps.toml, unless `context` in [b
 context = \"../..\" in apps/web/temps.toml, `temps deploy apps/web` uploads the directory two levels up
 and builds it with apps/web/Dockerfile.
 
-The upload excludes .git, files matched by .tempsignore and, for image builds, files matched by
-.dockerignore. Each line of .tempsignore is a pattern: `name` matches anywhere, `name/` for
-directories, `/name` at the root; `*` matches any characters. `!`, `**` and `?` are not supported,
-and .gitignore is not read.
+The upload leaves out .git, what Git ignores, what .tempsignore matches and, for image builds, what
+.dockerignore matches. A path that Git ignores is uploaded if the build names it: as `output` in
+[build], in a COPY or ADD of the Dockerfile, as the deployed directory, or in a line such as `!/dist`
+in .tempsignore, which has the syntax of .gitignore. Files that contain a recovery key or a Temps
+token are never uploaded. --dry-run lists what is left out.
 
 Ctrl-C stops watching, not the deployment. Exit codes are the same as for `temps deployments watch`.";
 

@@ -10,13 +10,13 @@ use crate::{Directory, git};
 
 const WINDOWS: [&str; 3] = ["core.autocrlf=true", "core.symlinks=false", "core.filemode=false"];
 
-fn run_git(directory: &Path, args: &[&str]) {
+pub(super) fn run_git(directory: &Path, args: &[&str]) {
     let config =
         ["-c", "user.name=Test", "-c", "user.email=test@example.com", "-c", "protocol.file.allow=always"];
     git::run(directory, &[&config[..], args].concat()).unwrap_or_else(|| panic!("{args:?}"));
 }
 
-fn commit(directory: &Path, files: &[(&str, &str)]) {
+pub(super) fn commit(directory: &Path, files: &[(&str, &str)]) {
     for (path, text) in files {
         let path = directory.join(path);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

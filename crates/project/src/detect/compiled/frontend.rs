@@ -2,6 +2,7 @@
 
 use super::{is_production, join, split_path};
 use crate::ProjectError;
+use crate::bundle::PathKind;
 use crate::detect::node::Frontend;
 use crate::detect::writer::{DockerfileWriter, is_safe_path};
 use crate::detect::{DetectInput, Report};
@@ -68,11 +69,7 @@ pub(in crate::detect) fn output_user<'a>(
     sources: &[&'a str],
 ) -> Option<&'a str> {
     let tree = input.tree;
-    let ignored = [tree.text(".gitignore"), tree.text(&join(directory, ".gitignore"))].join("\n");
-    let is_ignored = |output: &String| {
-        let mut patterns = ignored.lines().map(|line| line.trim().trim_matches(['/', '*']));
-        patterns.any(|pattern| pattern == output || pattern == split_path(output).1)
-    };
+    let is_ignored = |output: &String| tree.matches_gitignore(output, PathKind::Directory);
     let outputs: Vec<String> =
         OUTPUT_NAMES.iter().map(|name| join(directory, name)).filter(is_ignored).collect();
     sources.iter().copied().filter(|_| !outputs.is_empty()).find(|source| {

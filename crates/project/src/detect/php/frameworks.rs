@@ -1,6 +1,7 @@
 //! The table of PHP frameworks.
 
 use super::composer::Composer;
+use crate::bundle::PathKind;
 use crate::detect::sign::Sign::{self, Any, File, Package};
 use crate::detect::sign::evidence;
 use crate::detect::{DetectInput, Report, Tree};
@@ -142,8 +143,7 @@ pub(super) fn find(composer: &Composer<'_>, report: &mut Report) -> &'static Fra
 impl Framework {
     /// Returns whether `.env` holds the project's defaults, as opposed to a developer's secrets.
     pub(super) fn commits_dotenv(&self, tree: &Tree) -> bool {
-        let is_ignored = |line: &str| line.trim().trim_matches(['/', '*']) == ".env";
-        self.name == "Symfony" && !tree.text(".gitignore").lines().any(is_ignored)
+        self.name == "Symfony" && !tree.matches_gitignore(".env", PathKind::Other)
     }
 
     /// Gives the framework's advice, and chooses the health check's path.

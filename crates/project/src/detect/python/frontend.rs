@@ -43,7 +43,7 @@ pub(super) fn find_frontend(
         return Ok(None);
     }
     let is_output = |line: &str| ["dist", "bundles", "webpack-stats"].iter().any(|name| line.contains(name));
-    let ignores_output = project.code(".gitignore").any(is_output);
+    let ignores_output = project.tree.gitignore_patterns(directory).iter().any(|pattern| is_output(pattern));
     if ignores_output && BUNDLE_LOADERS.iter().any(|name| project.packages.is_listed(name)) {
         return Frontend::detect(input, directory, report);
     }
@@ -81,7 +81,8 @@ fn writes_ignored_files(project: &Project<'_>, directory: &str) -> bool {
     let paths = words.filter(|word| {
         (word.contains("static/") || word.starts_with("../")) && !word.contains("node_modules")
     });
-    let patterns = project.code(".gitignore").map(|line| line.trim().trim_matches(['/', '*']));
+    let patterns = tree.gitignore_patterns("");
+    let patterns = patterns.iter().map(|pattern| pattern.trim_matches(['/', '*']));
     let patterns =
         patterns.filter(|pattern| pattern.contains('/') || ["dist", "build", "bundles"].contains(pattern));
     let patterns = Vec::from_iter(patterns.take(MAX_PATTERNS).map(|pattern| format!("/{pattern}/")));

@@ -3,6 +3,7 @@
 use super::Findings;
 use super::build::{LOADS_SERVER_CODE, is_passed};
 use crate::build_plan::BuildPlan;
+use crate::bundle::PathKind;
 use crate::needs::Need;
 use crate::needs::project::Project;
 use crate::pattern::{capture, capture_all, is_match};
@@ -35,9 +36,7 @@ fn missing_inputs<'a>(project: &'a Project<'_>) -> impl Iterator<Item = &'a str>
 
 /// Returns whether a path is probably built outside the image, so that a clean checkout lacks it.
 fn is_build_output(project: &Project<'_>, path: &str) -> bool {
-    let top = path.split('/').next().unwrap_or(path);
-    let is_ignored =
-        || project.tree.text(".gitignore").lines().any(|line| line.trim().trim_matches('/') == top);
+    let is_ignored = || project.tree.matches_gitignore(path, PathKind::Directory);
     is_match(r"(^|/)(dist|build|target|out)(/|$)", path) || (!is_match(r"\.env|lock", path) && is_ignored())
 }
 
@@ -63,7 +62,7 @@ fn missing_variable(project: &Project<'_>) -> Option<String> {
     let text = &inputs.dockerfile;
     if !project.has_package(LOADS_SERVER_CODE)
         || is_match(r"\.env|SKIP_ENV", text)
-        || project.tree.has_file(".env")
+        || (project.tree.has_file(".env") && !project.tree.is_left_out_by_git(".env"))
     {
         return None;
     }

@@ -8,7 +8,7 @@ use temps_core::legacy_defaults::route_warnings;
 use temps_core::model::{NodeId, Source, Spec};
 use temps_deploy::outcome::print_overrides;
 use temps_deploy::review::{self, AcceptBy};
-use temps_deploy::source::{image, pack};
+use temps_deploy::source::{image, left_out, pack};
 use temps_deploy::{confirmation, runtimes, warnings};
 use temps_project::build_plan::{AvailableRuntimes, BuildPlan};
 use temps_project::file::FileView;
@@ -192,6 +192,8 @@ async fn describe_directory(console: &mut Console, job: &mut DeployJob) -> Resul
     let source = Some(build_plan.source(&bundle, &job.file.build));
     let bundle_summary = format!("sha256 {} ({} bytes, {} files)", bundle.digest, bundle.bytes, bundle.files);
     let mut json = json!({ "digest": bundle.digest, "bytes": bundle.bytes, "files": bundle.files, "unmet_needs": unmet_needs });
+    json["left_out"] = left_out::to_json(&bundle);
+    left_out::print_git_ignored(&mut console.screen, job);
     Ok(match build_plan {
         BuildPlan::Bundle => {
             SourceSummary { key: "bundle", json, description: bundle_summary, detected: None, source }
