@@ -167,7 +167,6 @@ fn has_no_host_conflict(state: &ClusterState, release: &Release, failed: &Releas
     let (routes, served) = (&release.spec.routes, &failed.spec.routes);
     routes == served
         || moved_domains::names(state, release).is_empty()
-            && shared_hosts::can_move_hosts(state, project, release)
             && shared_hosts::overlapping_hosts(state, project, &release.spec)
                 .all(|(host, _)| served.domains.contains(host) && served.path_prefix == routes.path_prefix)
 }

@@ -193,7 +193,10 @@ fn keep_domains(state: &ClusterState, environment: &Environment, spec: &mut Spec
 
 fn shares_a_host(state: &ClusterState, environment: &Environment, spec: &Spec) -> bool {
     let project = state.project_of_environment(environment.id).unwrap_or_default();
-    domains::names(state).values().any(|owners| owners.len() > 1 && owners.contains_key(&environment.id))
+    !shared_hosts::can_move_hosts(state, project, environment.id, spec)
+        || domains::names(state)
+            .values()
+            .any(|owners| owners.len() > 1 && owners.contains_key(&environment.id))
         || shared_hosts::overlapping_hosts(state, project, spec).next().is_some()
 }
 

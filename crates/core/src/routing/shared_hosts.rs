@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::address;
 use super::host::{covers_path, parent};
 use super::routes::{self, AddedDomains, claimed_routes, claiming_releases};
-use crate::model::{ClusterState, Environment, EnvironmentId, Grant, Release, Role, RouteRules, Spec};
+use crate::model::{ClusterState, Environment, EnvironmentId, Grant, Role, RouteRules, Spec};
 
 /// An environment, and the path prefix that it serves on a host.
 type Claim = (EnvironmentId, String);
@@ -153,10 +153,10 @@ pub(crate) fn moving_hosts(state: &ClusterState, environment: &Environment, spec
 
 /// Whether the [`moving_hosts`] of a release can get its path prefix without a conflict, and without another
 /// project's consent.
-pub(crate) fn can_move_hosts(state: &ClusterState, project: &str, release: &Release) -> bool {
-    let Some(environment) = state.environments.get(&release.environment) else { return true };
-    let (claims, prefix) = (LazyCell::new(|| HostClaims::new(state)), &release.spec.routes.path_prefix);
-    moving_hosts(state, environment, &release.spec).iter().all(|host| {
+pub(crate) fn can_move_hosts(state: &ClusterState, project: &str, id: EnvironmentId, spec: &Spec) -> bool {
+    let Some(environment) = state.environments.get(&id) else { return true };
+    let (claims, prefix) = (LazyCell::new(|| HostClaims::new(state)), &spec.routes.path_prefix);
+    moving_hosts(state, environment, spec).iter().all(|host| {
         claims.other_owner(Some(environment.id), host, prefix).is_none()
             && claims.affected_environments(project, host, prefix).is_empty()
     })

@@ -28,16 +28,13 @@ async fn stops_and_starts_application() {
 }
 
 #[tokio::test]
-async fn restart_redeploys_current_release() {
+async fn restart_names_only_the_environment() {
     let user = TestUser::new().await;
-    let output = user.run("restart -p my-app -y").await;
-    assert_eq!(output.code, 1, "{output:?}");
-    assert!(output.stderr.contains("temps deploy"), "{output:?}");
-    user.cluster().settings.deployment = Some(41);
     user.cluster().deployment_detail = detail("succeeded");
     user.cluster().events = success_events();
     assert_eq!(user.run("restart -p my-app -y").await.code, 0);
-    assert_eq!(user.cluster().redeploys, [41]);
+    let restart = user.cluster().restarts.pop().unwrap();
+    assert_eq!([restart.project, restart.environment], ["my-app", "production"]);
 }
 
 #[tokio::test]

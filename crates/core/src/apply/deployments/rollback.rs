@@ -136,7 +136,6 @@ impl ApplyContext<'_> {
     /// host cannot simply be dropped from the release, because the application would go offline on that host.
     fn check_shared_paths(&self, project: &str, release: ReleaseId) -> Result<(), Rejection> {
         let Some(release) = self.state.releases.get(&release) else { return Ok(()) };
-        self.check_moving_hosts(project, self.state.environments.get(&release.environment), &release.spec)?;
         let current_release =
             self.state.release(self.state.environments.get(&release.environment).and_then(|e| e.current));
         let is_served =

@@ -81,11 +81,8 @@ fn added_domain_and_default_address_cannot_move_to_a_taken_path() {
         cluster.succeed(deploy_prefix("shop", "/"));
         cluster.write_ok(add_domain("shop", HOST));
         let can_return_to = |cluster: &Cluster, id: DeploymentId| {
-            can_move_hosts(
-                &cluster.state,
-                "shop",
-                &cluster.state.releases[&cluster.state.deployments[&id].to],
-            )
+            let release = &cluster.state.releases[&cluster.state.deployments[&id].to];
+            can_move_hosts(&cluster.state, "shop", release.environment, &release.spec)
         };
         assert!(can_return_to(&cluster, first) && can_return_to(&cluster, second));
         cluster.succeed(deploy_route("api", host, "/api"));
@@ -95,13 +92,16 @@ fn added_domain_and_default_address_cannot_move_to_a_taken_path() {
             ("ann", first, "/api", "belongs to project \"api\""),
             ("shop-ci", second, "/api/v2", "a deployer of both"),
         ] {
-            let redeploy = Command::Redeploy { deployment, no_rollback: false };
-            for command in [deploy_prefix("shop", prefix), rollback(Some(deployment.0)), redeploy] {
+            let redeploy = Command::Redeploy { deployment, no_rollback: false, basis: None };
+            for command in [deploy_prefix("shop", prefix), redeploy] {
                 assert_refused(&mut cluster, actor, command, expected);
             }
         }
         assert_eq!(served(&cluster, host), ["shop/", "api/api"]);
+        // A rollback keeps the live path.
         cluster.succeed(rollback(Some(second.0)));
+        assert_eq!(served(&cluster, host), ["shop/", "api/api"]);
+        cluster.succeed(deploy_prefix("shop", "/api/v2"));
         assert_eq!(served(&cluster, host), ["shop/api/v2", "api/api"]);
     }
 }
