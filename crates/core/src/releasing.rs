@@ -22,7 +22,7 @@ use crate::model::{
     ClusterState, DeploymentId, DeploymentKind, Environment, Release, RotatedSecrets, Variables,
 };
 use crate::rollout::kept;
-use crate::version;
+use crate::version::{self, FORMAT_0_18};
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -94,8 +94,12 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
         rollback::check(state, request, to, &trial, &comparison)?;
     }
     if let Some((environment, base)) = environment.zip(base.as_deref()).filter(|_| !trial.no_change) {
-        let change = harm::Change { state, actor, request, environment, from: base, to: &trial.release };
-        comparison.removed.extend(change.discarded_paths().map(|path| format!("the data in {path}")));
+        // A rollback may undo a deployment that never went live, with everything that it would have added.
+        let live = state.watched_deployment(environment.id).map(|d| d.to).or(environment.current);
+        let is_rollback = matches!(request.intent, Intent::Rollback { .. });
+        let from = state.release(live).filter(|_| is_rollback).unwrap_or(base);
+        let change = harm::Change { state, actor, request, environment, from, to: &trial.release };
+        comparison.removed.extend(change.discarded_data().map(|data| format!("the data in {}", data.path)));
         comparison.harms = change.harms();
     }
     Ok(Prepared { command, comparison: Ok(comparison) })
@@ -162,9 +166,12 @@ fn to_command(state: &ClusterState, request: &Request, basis: Option<Basis>) -> 
     })
 }
 
-/// Whether a cluster that has not yet switched to log format 23 would get a rollback or a restart wrong.
+/// Whether a cluster that has not yet switched to log format 23 should do so for a rollback or a restart, which it
+/// would get wrong. If it cannot, the request is checked for harms as it is, so that a repair stays possible.
 fn needs_newest_format(state: &ClusterState, actor: &str, request: &Request) -> Result<bool, Rejection> {
-    if !matches!(request.intent, Intent::Rollback { .. } | Intent::Restart { .. }) {
+    if !matches!(request.intent, Intent::Rollback { .. } | Intent::Restart { .. })
+        || !version::can_switch_to(state, actor, FORMAT_0_18)
+    {
         return Ok(false);
     }
     let command = to_command(state, request, None)?;

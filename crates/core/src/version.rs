@@ -21,6 +21,7 @@ use crate::routing::{address, moved_domains, shared_hosts};
 
 pub use behavior::LogFormat;
 pub use release::{Feature, newest_feature};
+pub(crate) use switch::can_switch_to;
 pub use switch::switch_before;
 
 /// Log format of the first released version.
@@ -176,12 +177,6 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     {
         required_format = required_format.max(FORMAT_0_17);
     }
-    // With an older log format, the deployment that is being watched would count as a success.
-    if let Command::Lifecycle(Lifecycle::Stop { project, environment }) = command
-        && state.environment(project, environment).is_some_and(|e| state.watched_deployment(e.id).is_some())
-    {
-        required_format = required_format.max(FORMAT_0_18);
-    }
     let desired_format = required_format.max(preferred_format(state, command));
     if desired_format <= active_format {
         return Ok(active_format);
@@ -231,6 +226,11 @@ fn preferred_format(state: &ClusterState, command: &Command) -> u16 {
         ISOLATION_FORMAT
     } else if active_format < LIFECYCLE_FORMAT && prefers_lifecycle_format(state, command) {
         LIFECYCLE_FORMAT
+    } else if let Command::Lifecycle(Lifecycle::Stop { project, environment }) = command
+        && state.environment(project, environment).is_some_and(|e| state.watched_deployment(e.id).is_some())
+    {
+        // With an older log format, the deployment that is being watched would count as a success.
+        FORMAT_0_18
     } else {
         active_format
     }

@@ -33,6 +33,10 @@ impl Review {
                 | ClientError::NoQuorum { .. }
                 | ClientError::Unauthenticated { .. }),
             ) => return Err(error.into()),
+            Err(ClientError::Unsupported { .. }) => {
+                screen.warn("the node runs an older version of Temps, which does not compare this with the live release");
+                return Ok(Self(None));
+            }
             Err(_) => return Ok(Self(None)),
         };
         print(screen, &comparison);

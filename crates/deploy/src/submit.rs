@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use temps_core::model::{Phase, Source};
 use temps_project::build_plan::BuildPlan;
 use temps_project::bundle::Bundle;
-use temps_wire::client::{Api, Client};
+use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{Accepted, Database, DeployRequest};
 
 use crate::exit::{Code, Failure};
@@ -44,6 +44,11 @@ pub async fn submit(
     let prepare = async {
         let prepared = prepare(screen, client, job).await?;
         let comparison = client.send(&job.request(&prepared.source), Api::compare_deploy).await;
+        if matches!(comparison, Err(ClientError::Unsupported { .. }))
+            && !job.file.production_domains.is_empty()
+        {
+            return Err(unchecked_domains_error(job));
+        }
         Ok((Review::show(screen, comparison, accept_by)?, prepared))
     };
     // A signal handler stays installed for good, so Ctrl-C would not end the prompt that follows.
@@ -154,6 +159,14 @@ async fn upload(
     let started_at = Instant::now();
     send(screen, client, job, &build_plan, bundle).await?;
     Ok(u64::try_from((pack_time + started_at.elapsed()).as_millis()).ok())
+}
+
+fn unchecked_domains_error(job: &DeployJob) -> Failure {
+    let environment = &job.environment;
+    Failure::usage(format!(
+        "domains under [routes] belong to production, and this node is too old to check whether {environment} would lose them"
+    ))
+    .help(format!("set `domains` under [environments.{environment}.routes], to [] if it has none"))
 }
 
 async fn until_interrupted<T>(step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

@@ -57,7 +57,8 @@ pub(super) fn owner_pid(name: &str) -> Option<u32> {
 }
 
 /// Returns a command that runs in a network namespace and shares all other namespaces with this process.
-pub(crate) fn command_in_namespace(namespace: &str, program: impl AsRef<OsStr>) -> Command {
+#[must_use]
+pub fn command_in_namespace(namespace: &str, program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(find_program("nsenter").unwrap_or_else(|| "nsenter".into()));
     command.arg(format!("--net=/var/run/netns/{namespace}")).arg("--").arg(program);
     command

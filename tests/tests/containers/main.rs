@@ -15,6 +15,7 @@ mod isolation;
 mod jobs;
 mod links;
 mod lost;
+mod mistakes;
 mod orphans;
 mod partitions;
 mod power_loss;

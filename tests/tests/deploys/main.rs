@@ -4,6 +4,7 @@ mod accounting;
 mod analysis;
 mod assets;
 mod bad_days;
+mod checkouts;
 mod crash;
 mod derived;
 mod diagnostics;

@@ -47,7 +47,7 @@ fn await_versions(cluster: &Cluster, member_versions: &[&str], public_versions: 
 }
 
 /// A canary adds a password, the next release replaces the password with an allowlist, and a rollback
-/// restores the password.
+/// has both.
 #[test]
 #[ignore = "slow"]
 fn a_release_never_serves_without_its_own_password() -> Result {
@@ -69,10 +69,15 @@ fn a_release_never_serves_without_its_own_password() -> Result {
 
         let allowlisted_app =
             app("v3")?.set("routes.allow", vec!["192.0.2.0/24"])?.set("rollback.watch", "10m")?;
-        cluster.deploy_detached(&allowlisted_app)?;
+        let directory = cluster.write_app(&allowlisted_app)?;
+        cluster.cli().text(&["deploy", &directory, "-y", "--detach", "--accept", "no-password"])?;
         await_versions(cluster, &["403"], &["401", "403"])?;
         cluster.cli().text(&["deployments", "rollback", "-p", "guarded", "-e", "production", "-y"])?;
-        await_versions(cluster, &["v2"], &["401", "403"])
+        await_versions(cluster, &["403"], &["403"])?;
+        let directory =
+            cluster.write_app(&app("v4")?.env("LOGIN", "ann:secret")?.set("routes.basic_auth", "LOGIN")?)?;
+        cluster.cli().text(&["deploy", &directory, "-y", "--detach", "--accept", "no-allowlist"])?;
+        await_versions(cluster, &["v4"], &["401", "403"])
     })
 }
 

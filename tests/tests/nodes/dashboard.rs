@@ -97,13 +97,9 @@ fn dashboard_fails_over_when_its_node_is_lost() -> Result {
 
         let current_url = chrome.url()?;
         chrome.open(current_url.join(&format!("/deployments/{}", first_deployment.number))?.as_str())?;
-        chrome.click_and_confirm(&format!(
-            "form[action='/deployments/{}/rollback'] button",
-            first_deployment.number
-        ))?;
-        wait::until("the rollback's deployment page to open", TIMEOUT, || {
-            chrome.url().is_ok_and(|url| url.path() != format!("/deployments/{}", first_deployment.number))
-        })?;
+        chrome.click(&format!("form[action='/deployments/{}/rollback'] button", first_deployment.number))?;
+        chrome.await_text("h1", &format!("to deployment #{}?", first_deployment.number))?;
+        chrome.click("form button")?;
         chrome.await_text("h1", "is live")?;
         let rollback_number = chrome
             .url()?

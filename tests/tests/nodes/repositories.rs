@@ -3,6 +3,7 @@
 mod contents;
 mod day;
 mod many_tags;
+mod refused;
 mod tags;
 
 use std::fs;

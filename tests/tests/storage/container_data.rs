@@ -86,7 +86,9 @@ fn unsaved_database_and_uploads_are_reported_kept_and_adopted() -> Result {
     check_contains(&run(&cluster, "backups")?, &["/srv/app.db and 2 more in the containers of store"])?;
     run(&cluster, "status --check")?;
 
-    let timeline = cluster.cli().run(&["restart", "-p", PROJECT, "-y"])?.stderr;
+    check_refused(&cluster.cli(), &format!("restart -p {PROJECT} -y"), "discard:/srv/app.db")?;
+    let accepted = "discard:/srv/app.db,discard:/srv/uploads,discard:/srv/odd??2J?";
+    let timeline = cluster.cli().run(&["restart", "-p", PROJECT, "-y", "--accept", accepted])?.stderr;
     check_contains(timeline.split("Health check passed").next().unwrap_or_default(), &places)?;
     let copies = await_kept(&cluster, 3)?;
     let id_of = |path: &str| {

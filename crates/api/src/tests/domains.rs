@@ -49,6 +49,7 @@ impl Fixture {
             supersede: false,
             upload_time: None,
             no_rollback: false,
+            basis: None,
         };
         let proposal = Proposal { key: None, actor: actor.to_owned(), command };
         let receipt = self.cluster.log.propose(proposal).await.unwrap();

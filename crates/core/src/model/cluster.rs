@@ -211,6 +211,12 @@ pub struct Release {
 }
 
 impl Release {
+    /// Whether the application counts as down without this process. This is true for the HTTP process, and for
+    /// every process of a release that has no HTTP process.
+    pub(crate) fn is_essential(&self, process: &str) -> bool {
+        self.spec.processes.iter().all(|(name, spec)| !spec.http || name == process)
+    }
+
     /// Returns the ID of the original release if this release is a copy, and its own ID if not.
     pub(crate) fn origin(&self) -> ReleaseId {
         self.copy_of.unwrap_or(self.id)

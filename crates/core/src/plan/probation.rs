@@ -175,7 +175,7 @@ fn has_lasted(state: &ClusterState, release: &Release, cause: &Cause, now: Milli
         record.is_some_and(|record| now >= record.since.saturating_add(RETRY_PAUSE))
     };
     matches!(cause, Cause::CrashLoop { crashes, .. } if *crashes >= LASTING_CRASHES)
-        || release.spec.processes.keys().filter(|name| target::is_essential(release, name)).any(has_waited)
+        || release.spec.processes.keys().filter(|name| release.is_essential(name)).any(has_waited)
 }
 
 /// Returns the verdict and the cause if the release is failing now. Failures of single instances are ignored, because
@@ -187,7 +187,7 @@ fn failure(
     now: Millis,
 ) -> Option<(ReleaseVerdict, Cause)> {
     let mut processes: Vec<_> = wanted_processes(environment, release).collect();
-    sort::by_key(&mut processes, |process| !target::is_essential(release, process));
+    sort::by_key(&mut processes, |process| !release.is_essential(process));
     let process_failure = |process: &&str| {
         let instances: Vec<_> =
             state.instances_of(environment.id, process).filter(|i| i.release == release.id).collect();

@@ -148,7 +148,10 @@ pub(super) fn alternatives<'a>(
             && (environment.current == Some(release.id)
                 || state.can_start(release.id) && (keeps_all || has_no_host_conflict(state, release, failed)))
             && !is_duplicate(state, environment, failed, release)
-            && (keeps_all || keeps_protections(state, environment, release))
+            && match keeps_all {
+                true => keeps_volumes(state, environment, failed, release),
+                false => keeps_protections(state, environment, release),
+            }
             && (has_node(release) || !has_node(failed) || routed_instances(state, release).next().is_some())
     };
     let mut releases = Vec::<&Release>::new();
@@ -185,6 +188,24 @@ fn is_duplicate(
     copy.is_some_and(|copy| known.any(|r| r.is_equivalent(&copy)))
 }
 
+/// Whether a rollback to `release` can mount the current release's volumes. A bundle cannot, for example.
+fn keeps_volumes(
+    state: &ClusterState,
+    environment: &Environment,
+    failed: &Release,
+    release: &Release,
+) -> bool {
+    let current = state.release(environment.current).filter(|current| current.id != release.id);
+    current.filter(|current| !current.spec.volumes.is_empty()).is_none_or(|current| {
+        let copy = kept::after_failure(state, environment, failed, release);
+        current
+            .spec
+            .volumes
+            .keys()
+            .all(|name| copy.as_ref().unwrap_or(release).spec.volumes.contains_key(name))
+    })
+}
+
 /// Whether a rollback to `release` preserves the current release's password, allowlist and volumes. Losing
 /// them would expose the application or unmount its data.
 fn keeps_protections(state: &ClusterState, environment: &Environment, release: &Release) -> bool {
@@ -208,14 +229,8 @@ fn essential_instances<'a>(
     state: &'a ClusterState,
     release: &'a Release,
 ) -> impl Iterator<Item = &'a Instance> {
-    let names = release.spec.processes.keys().filter(|name| is_essential(release, name));
+    let names = release.spec.processes.keys().filter(|name| release.is_essential(name));
     names.flat_map(|name| state.instances_of(release.environment, name)).filter(|i| i.release == release.id)
-}
-
-/// Whether the application counts as down without this process. This is true for the HTTP process, and for
-/// every process of a release that has no HTTP process.
-pub(super) fn is_essential(release: &Release, process: &str) -> bool {
-    release.spec.processes.iter().all(|(name, spec)| !spec.http || name == process)
 }
 
 /// Returns the verdict that a failure implies, or `None` if it shows nothing about the release.

@@ -86,14 +86,19 @@ impl Deploy {
 
     /// Whether the settings describe a service for other applications, and say nothing about visitors.
     pub(super) fn is_private_by_default(&self) -> bool {
-        let GivenSettings::Written(Spec { network, routes, .. }) = &self.settings else { return false };
+        let GivenSettings::Written(Spec { network, routes, processes, .. }) = &self.settings else {
+            return false;
+        };
         let RouteRules { public, domains, path_prefix, options, .. } = routes;
         let expects_visitors = !domains.is_empty()
             || !self.production_domains.is_empty()
             || path_prefix != "/"
             || options.basic_auth.is_some()
             || !options.allow.is_empty();
-        !network.allow.is_empty() && public.is_none() && !expects_visitors
+        processes.values().any(|process| process.http)
+            && !network.allow.is_empty()
+            && public.is_none()
+            && !expects_visitors
     }
 
     #[must_use]

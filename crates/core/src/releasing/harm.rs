@@ -3,7 +3,7 @@
 
 use super::{Deploy, Intent, Request};
 use crate::container_data::{self, is_disposable, is_within};
-use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source};
+use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source, UnsavedData};
 use crate::nodes::outage;
 
 pub const OLDER_COMMIT: &str = "older-commit";
@@ -33,34 +33,34 @@ type Finding = (String, String);
 impl Change<'_> {
     pub(super) fn harms(&self) -> Vec<Harm> {
         let mut findings = Vec::new();
-        // A rollback goes back in code on purpose, and keeps the access rules and the domains by itself.
+        // A rollback goes back in code on purpose.
         if !matches!(self.request.intent, Intent::Rollback { .. }) {
             findings.extend(self.other_application().or_else(|| self.older_commit()));
-            findings.extend(self.opened_access());
-            findings.extend(self.lost_addresses());
         }
+        findings.extend(self.opened_access());
+        findings.extend(self.lost_addresses());
         // A preview's data is deleted with it anyway.
         if self.to.spec.preview.is_none() {
             findings.extend(self.unmounted_volumes());
-            findings.extend(self.discarded_paths().filter(|_| !self.is_repair()).map(discard));
+            findings.extend(self.discarded_data().filter(|_| !self.is_repair()).map(discard));
         }
         let to_harm = |(name, text)| Harm { is_accepted: self.request.accepted.contains(&name), name, text };
         findings.into_iter().map(to_harm).collect()
     }
 
-    /// Returns the paths with data in the old containers. One that gets a volume is left out, because that is
+    /// Returns the data in the old containers. A path that gets a volume is left out, because that is
     /// the first step in saving its data.
-    pub(super) fn discarded_paths(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn discarded_data(&self) -> impl Iterator<Item = &UnsavedData> {
         let spec = &self.to.spec;
-        let paths =
-            container_data::unsaved(self.state, self.environment.id, spec).into_iter().map(|data| &data.path);
-        paths.filter(|path| !spec.volumes.values().any(|mount| is_within(path, mount)))
+        let unsaved = container_data::unsaved(self.state, self.environment.id, spec).into_iter();
+        unsaved.filter(|data| !spec.volumes.values().any(|mount| is_within(&data.path, mount)))
     }
 
     /// Whether the application is failing, so that nothing may delay its replacement.
     fn is_repair(&self) -> bool {
         matches!(self.from.verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart)
-            || outage::process_in_outage(self.state, self.environment).is_some()
+            || outage::process_in_outage(self.state, self.environment)
+                .is_some_and(|process| self.from.is_essential(process))
     }
 
     fn deploy(&self) -> Option<&Deploy> {
@@ -113,12 +113,21 @@ impl Change<'_> {
 
     fn opened_access(&self) -> Vec<Finding> {
         let (old, new) = (&self.from.spec.routes, &self.to.spec.routes);
-        let has_preview_password = self.to.spec.preview.as_ref().is_some_and(|rules| !rules.public);
+        let [had_preview_password, has_preview_password] =
+            [self.from, self.to].map(|release| release.spec.is_protected_preview());
         let rows = [
             (
                 old.options.basic_auth.is_some() && new.options.basic_auth.is_none() && !has_preview_password,
                 "no-password",
                 "This would remove the password: the new settings have no `basic_auth` under [routes].",
+            ),
+            (
+                had_preview_password
+                    && !has_preview_password
+                    && new.options.basic_auth.is_none()
+                    && self.deploy().is_none(),
+                "no-password",
+                "This would remove the password: that release is from a time when previews were public.",
             ),
             (
                 !old.options.allow.is_empty() && new.options.allow.is_empty(),
@@ -132,7 +141,9 @@ impl Change<'_> {
             ),
         ];
         let found = rows.into_iter().filter(|(applies, ..)| *applies);
-        found.map(|(_, name, text)| (name.to_owned(), text.to_owned())).collect()
+        let mut findings: Vec<_> = found.map(|(_, name, text)| (name.to_owned(), text.to_owned())).collect();
+        findings.dedup_by(|a, b| a.0 == b.0);
+        findings
     }
 
     fn asks_for_public_address(&self) -> bool {
@@ -183,9 +194,15 @@ impl Change<'_> {
     }
 }
 
-fn discard(path: &String) -> Finding {
+fn discard(data: &UnsavedData) -> Finding {
+    let path = &data.path;
+    let then = match data.kind.is_file() {
+        true => ". Then accept this, and bring the old file back with `temps volumes adopt`",
+        false => "",
+    };
     let text = format!(
-        "This would discard the data in {path}, which is in no volume. Put it into one, or list it as `disposable` under [storage]; `temps status` has the lines for temps.toml."
+        "This would discard the data in {path}, which is in no volume. To keep it, {}{then}. If it is not needed, list it as `disposable` under [storage].",
+        container_data::warnings::advice(data)
     );
     (format!("discard:{path}"), text)
 }

@@ -71,6 +71,10 @@ pub fn setting_names(original: &Release, copy: &Release) -> Vec<String> {
             if options.basic_auth.is_some() { "the password" } else { "access without a password" },
         ),
         (
+            old.is_protected_preview() != new.is_protected_preview(),
+            if new.is_protected_preview() { "the preview's password" } else { "the public preview" },
+        ),
+        (
             old_options.allow != options.allow,
             if options.allow.is_empty() { "access from every network" } else { "the allowlist" },
         ),
@@ -118,6 +122,9 @@ pub(crate) fn copy(
         spec.routes.options.allow.clone_from(allowlist);
         spec.routes.public = live.with(|spec| spec.routes.is_private()).spec.routes.public;
         spec.network.allow.clone_from(&live.with(|spec| !spec.network.allow.is_empty()).spec.network.allow);
+        if let Some(rules) = &mut spec.preview {
+            rules.public = !live.with(Spec::is_protected_preview).spec.is_protected_preview();
+        }
         if to.source.runtime() == RuntimeKind::Docker {
             keep_volumes(spec, live);
         }
@@ -180,6 +187,10 @@ fn keep_domains(state: &ClusterState, environment: &Environment, spec: &mut Spec
         |new: &[String], old: &[String]| new.iter().chain(old.iter().filter(is_dropped)).cloned().collect();
     spec.routes.domains = merge(&newest.domains, &current.domains);
     spec.routes.options.redirect_from = merge(&newest.options.redirect_from, &current.options.redirect_from);
+    if spec.routes.is_private() {
+        spec.routes.domains.clear();
+        spec.routes.options.redirect_from.clear();
+    }
     // The path goes back with the code, unless it could then take the requests of another environment.
     let moves = [current, newest].iter().any(|routes| routes.path_prefix != spec.routes.path_prefix);
     if moves && shares_a_host(state, environment, spec) {

@@ -47,6 +47,11 @@ pub fn switch_before(state: &ClusterState, entry: &Entry) -> Result<Option<Entry
     }))
 }
 
+/// Whether a command by `actor` could switch the cluster to `format` now.
+pub(crate) fn can_switch_to(state: &ClusterState, actor: &str, format: u16) -> bool {
+    super::supported_by_all(state) >= format && may_switch(state, parse_actor(actor).0)
+}
+
 /// Whether the actor may switch the log format. Cluster-wide admins may, and so may the planner and the
 /// nodes. A node must be able to switch because some reports need a newer format, such as that of an
 /// architecture other than x86-64.

@@ -294,6 +294,7 @@ fn run_round(world: &mut World, counts: &mut Counts, tamper: fn(&mut Command)) -
 
 fn run(seed: u64, counts: &mut Counts, tamper: fn(&mut Command)) -> Result<(), String> {
     let mut world = World::new(seed, 3).with_containers();
+    world.tick();
     world.deploy(
         Site { instances: 1, parts: PARTS.map(str::to_owned).into(), ..Site::default() }.spec(),
         Behaviour::Good,

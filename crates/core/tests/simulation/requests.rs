@@ -59,6 +59,7 @@ impl World {
     /// Starts a cluster in which each of the releases has been deployed in turn.
     fn after(specs: impl IntoIterator<Item = Spec>) -> Self {
         let mut world = World::new(1, 3).with_containers();
+        world.tick();
         for spec in specs {
             world.deploy(spec, Behaviour::Good).result().unwrap();
             world.settle(TIMEOUT);
@@ -357,6 +358,7 @@ fn private_release_does_not_serve_at_the_address_of_the_one_that_it_replaces() {
 fn request_needs_the_new_log_format_only_if_the_old_one_would_get_it_wrong() {
     for (newer, expected) in [(with(|_| {}), FORMAT_0_17), (with(protect), FORMAT_0_18)] {
         let mut world = World::in_format(1, 3, FORMAT_0_17).with_containers();
+        world.tick();
         for spec in [with(|_| {}), newer] {
             world.deploy(spec, Behaviour::Good);
             world.settle(TIMEOUT);
@@ -364,7 +366,7 @@ fn request_needs_the_new_log_format_only_if_the_old_one_would_get_it_wrong() {
         let deploy = world
             .new_code(GivenSettings::Written(Spec { origin: Some(Box::default()), ..commit(2, 2, "main") }));
         let format_of = |intent| {
-            let command = prepare(&world.state, "sim", &request(intent, &[])).unwrap().command;
+            let command = prepare(&world.state, "planner", &request(intent, &[])).unwrap().command;
             version::for_command(&world.state, &command).unwrap()
         };
         assert_eq!(
@@ -372,4 +374,37 @@ fn request_needs_the_new_log_format_only_if_the_old_one_would_get_it_wrong() {
             [FORMAT_0_17, FORMAT_0_17, expected]
         );
     }
+}
+
+#[test]
+fn rollback_by_somebody_who_cannot_switch_the_log_format_names_what_it_would_remove() {
+    let mut world = World::in_format(1, 3, FORMAT_0_17).with_containers();
+    world.tick();
+    for spec in [with(|_| {}), with(protect)] {
+        world.deploy(spec, Behaviour::Good);
+        world.settle(TIMEOUT);
+    }
+    let harms = ["no-password", "no-allowlist", "unmount:data"];
+    assert!(world.compare(rollback(None)).unwrap().harms.iter().map(|harm| &harm.name).eq(harms));
+    world.submit(rollback(None), &harms);
+    assert_eq!(version::current(&world.state), FORMAT_0_17);
+}
+
+#[test]
+fn rollback_of_a_deployment_that_hangs_is_not_refused_for_what_it_would_add() {
+    let mut world = World::after([with(|_| {})]);
+    world.deploy(with(protect), Behaviour::NeverHealthy);
+    while world.state.deployments[&DeploymentId(2)].phase < Phase::Stepping {
+        world.tick();
+    }
+    assert_eq!(world.compare(rollback(None)).unwrap().refusal(), None);
+}
+
+#[test]
+fn rollback_to_a_private_release_keeps_no_domain() {
+    let mut world = World::after([with(|s| s.routes.public = Some(false))]);
+    world.watch(with(|s| s.routes.domains = vec!["shop.test".to_owned()]), Behaviour::Good);
+    world.submit(rollback(None), &[]);
+    world.settle(TIMEOUT);
+    assert_eq!(world.current().spec.routes, with(|s| s.routes.public = Some(false)).routes);
 }

@@ -50,8 +50,10 @@ pub fn changed_settings(old: Option<&Spec>, new: &Spec) -> Vec<ChangedSetting> {
 
 fn flatten(spec: Spec) -> BTreeMap<String, Value> {
     let file = ProjectFile { spec, ..ProjectFile::default() };
-    let mut sections =
-        toml::Table::try_from(FileView::new("", &file)).expect("the view is a table of TOML values");
+    // Settings from the HTTP API can have numbers that are too large for TOML.
+    let mut sections = toml::Table::try_from(FileView::new("", &file)).unwrap_or_else(|error| {
+        toml::Table::from_iter([("unreadable".to_owned(), error.to_string().into())])
+    });
     sections.retain(|name, _| !VALUE_SECTIONS.contains(&name));
     let (mut settings, mut pending) = (BTreeMap::new(), Vec::from_iter(sections));
     while let Some((key, value)) = pending.pop() {

@@ -57,13 +57,16 @@ pub(super) fn resolve(
     let preview = preview::parse_settings(&raw.preview, &mut problems);
     let files = container::parse_files(&raw.files, &mut problems);
     let mut spec = base_spec.clone();
-    let production_domains =
+    let mut production_domains =
         if environment == PRODUCTION { Vec::new() } else { routing::take_domains(&mut spec.routes) };
     let mut sets_affinity = raw.routes.affinity.is_some();
     for (name, overrides) in &raw.environments {
         problems.check_name("environment", name);
         if name.get_ref() == environment {
             spec = apply_overrides(spec, overrides, &mut problems);
+            if overrides.routes.domains.is_some() {
+                production_domains.clear();
+            }
             sets_affinity |= overrides.routes.affinity.is_some();
         } else {
             let processes = base_spec.processes.clone();

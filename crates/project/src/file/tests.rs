@@ -175,7 +175,7 @@ fn suggests_corrections_for_unknown_keys() {
     assert_error(
         "[routes]\nzone = \"x\"\n",
         concat!(
-            "temps.toml:4:1: unknown key `zone` in [routes]\n  |\n4 | zone = \"x\"\n  | ^^^^\n  = known keys: domains, path_prefix, https, hsts, redirect_from, strip_prefix, allow, basic_auth, affinity, compress, pass_authorization, allow_preflight, rewrite_redirects; for a key that is newer than temps ",
+            "temps.toml:4:1: unknown key `zone` in [routes]\n  |\n4 | zone = \"x\"\n  | ^^^^\n  = known keys: domains, public, path_prefix, https, hsts, redirect_from, strip_prefix, allow, basic_auth, affinity, compress, pass_authorization, allow_preflight, rewrite_redirects; for a key that is newer than temps ",
             env!("CARGO_PKG_VERSION"),
             ", upgrade temps"
         ),

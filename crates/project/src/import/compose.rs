@@ -97,7 +97,7 @@ pub(super) fn parse(path: &Path, is_found: bool, options: &ImportOptions) -> Res
         import_group(draft, &context, group, links);
     }
     context.file_budget.borrow().check()?;
-    network::add_links(&mut drafts, &groups, &links);
+    network::add_links(&mut drafts, &context, &groups, &links);
     databases::offer_managed(&mut drafts[0], &context.network, &groups, &links);
     add_common_notes(&mut drafts, &file, &groups);
 

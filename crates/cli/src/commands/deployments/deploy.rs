@@ -83,8 +83,8 @@ and builds it with apps/web/Dockerfile.
 The upload leaves out .git, what Git ignores, what .tempsignore matches and, for image builds, what
 .dockerignore matches. A path that Git ignores is uploaded if the build names it: as `output` in
 [build], in a COPY or ADD of the Dockerfile, as the deployed directory, or in a line such as `!/dist`
-in .tempsignore, which has the syntax of .gitignore. Files that contain a recovery key or a Temps
-token are never uploaded. --dry-run lists what is left out.
+in .tempsignore, which has the syntax of .gitignore. A file of up to 16 KiB with a recovery key or a
+Temps token is never uploaded. --dry-run lists what is left out.
 
 Ctrl-C stops watching, not the deployment. Exit codes are the same as for `temps deployments watch`.";
 
@@ -172,9 +172,11 @@ fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Fail
     let origin =
         commit.as_ref().map(|commit| git::origin(directory.path(), &commit.hash)).unwrap_or_default();
     let mut accepted = args.accept.accept.clone();
-    accepted.extend(commit.iter().flat_map(|commit| git::accepted_harms(directory.path(), &commit.hash)));
-    // Nothing says that an image was built from the commit that is checked out.
-    file.spec.commit = commit.filter(|_| args.image.is_none());
+    // Only its name can show that an image was built from the commit that is checked out.
+    file.spec.commit =
+        commit.filter(|commit| args.image.as_ref().is_none_or(|image| image.contains(commit.short_hash())));
+    let clean_commit = file.spec.commit.iter().filter(|commit| !commit.dirty);
+    accepted.extend(clean_commit.flat_map(|commit| git::accepted_harms(directory.path(), &commit.hash)));
     let preview = args.preview.then(|| preview_policy(&file)).transpose()?;
     let mut job = DeployJob::new(directory, project, environment, (file, missing_file_path), origin);
     job.accepted = accepted;

@@ -134,7 +134,12 @@ pub(in crate::commands) async fn rollback(
     if let Some(detail) = detail.filter(|detail| keep_secrets.is_none() && !detail.rotated_secrets.is_empty())
     {
         let names = escape(&detail.rotated_secrets.join(", "));
-        console.screen.note(&format!("To restore the earlier value of {names}, add --restore-secrets."));
+        match detail.keeps_secrets {
+            true => console.screen.note(&format!("To restore the earlier value of {names}, add --restore-secrets.")),
+            false => console.screen.warn(&format!(
+                "the rollback restores the earlier value of {names}, which may be revoked; to keep the new one, add --keep-secrets"
+            )),
+        }
     }
     let question = format!("Roll {} ({}) back to {description}?", request.project, request.environment);
     request.seen = review.confirm(&mut console.screen, &question, confirm_mode)?;

@@ -110,15 +110,15 @@ fn rollback_drops_host_now_owned_by_another_project() {
 }
 
 #[test]
-fn rejects_rollback_to_shared_path_without_consent() {
+fn rollback_keeps_the_path_on_a_shared_domain() {
     let mut cluster = Cluster::new();
     create_token(&mut cluster, "ann", &[("shop", Role::Deployer), ("bank", Role::Deployer)]);
     cluster.succeed(deploy_route("bank", "bank.test", "/"));
     let first = cluster.succeed(deploy_route("shop", "bank.test", "/api"));
     cluster.succeed(deploy_route("shop", "bank.test", "/api/v2"));
-    let reason = propose(&mut cluster, "ci", rollback(Some(first.0))).unwrap_err();
-    assert!(reason.contains("a deployer of both projects"), "{reason}");
-    propose(&mut cluster, "ann", rollback(Some(first.0))).unwrap();
+    propose(&mut cluster, "ci", rollback(Some(first.0))).unwrap();
+    let rollback = cluster.state.deployments.values().next_back().unwrap();
+    assert_eq!(cluster.state.releases[&rollback.to].spec.routes.path_prefix, "/api/v2");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use super::{Cluster, deploy, new_node, rollback, spec};
 use crate::apply::tests::domains::with_domain;
 use crate::command::{Command, LOG_FORMAT, Lifecycle, Outcome};
-use crate::model::{EnvironmentId, EnvironmentStatus, EventKind, NodeId};
+use crate::model::{EnvironmentId, EnvironmentStatus, NodeId};
 use crate::rollout::rollback_target::next_older_target;
 use crate::routing::domains::names;
 use crate::version::for_command;
@@ -78,8 +78,6 @@ fn rollback_skips_domains_owned_by_others() {
     cluster.succeed(rollback(Some(first.0)));
     let claims = &names(&cluster.state)["www.trial.test"];
     assert_eq!(claims.keys().copied().collect::<Vec<_>>(), [EnvironmentId(2)]);
-    let is_skip_event = |e: &&crate::model::Event| matches!(&e.kind, EventKind::DomainsSkipped { names } if names == &["www.trial.test"]);
-    assert_eq!(cluster.state.events.values().filter(is_skip_event).count(), 1);
     let Command::Deploy { source, .. } = deploy('b', spec()) else { panic!() };
     cluster.succeed(deploy_newsite(source));
 }

@@ -159,3 +159,35 @@ fn preview_wakes_on_request() {
     cluster.observe(3, Observation::PreviewRequested { environment: id, requests: 1 });
     assert_eq!(cluster.state.environments[&id].status, EnvironmentStatus::Active);
 }
+
+#[test]
+fn preview_stays_protected_after_a_rollback_to_a_public_release() {
+    let mut cluster = Cluster::new();
+    let mut public = deploy_preview("topic", None);
+    let Command::Deploy { project, environment, spec, .. } = &mut public else { panic!("no deployment") };
+    let (project, environment) = (project.clone(), environment.clone());
+    spec.preview.as_mut().unwrap().public = true;
+    spec.health.path = "/old".to_owned();
+    let first = cluster.succeed(public);
+    cluster.succeed(deploy_preview("topic", None));
+    let (intent, accepted) =
+        (crate::releasing::Intent::Redeploy { deployment: first, no_rollback: false }, [].into());
+    let request = crate::releasing::Request {
+        project: project.clone(),
+        environment: environment.clone(),
+        intent,
+        accepted,
+        seen: None,
+    };
+    let comparison = crate::releasing::prepare(&cluster.state, "test", &request).unwrap().comparison.unwrap();
+    assert_eq!(comparison.harms[0].name, "no-password");
+
+    let id = cluster.succeed(Command::Rollback {
+        project,
+        environment,
+        to: Some(first),
+        secrets: None,
+        basis: None,
+    });
+    assert!(cluster.state.releases[&cluster.state.deployments[&id].to].spec.is_protected_preview());
+}

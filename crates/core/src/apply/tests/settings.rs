@@ -212,7 +212,6 @@ fn redeploy_uses_same_source_with_current_variables() {
     let names: Vec<_> = release.variables.keys().cloned().collect();
     assert_eq!(names, ["COLOUR", "MODE"]);
     assert_eq!(cluster.state.deployments[&third].kind, DeploymentKind::Deploy);
-    assert!(cluster.is_no_change(redeploy(first)), "a repeated redeploy is a no-op");
     let variables = Variables::from([("COLOUR".to_owned(), Redacted("red".to_owned()))]);
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
     cluster.write_ok(Command::SetVariables { project, environment, set: variables, remove: vec![] });

@@ -82,6 +82,12 @@ pub struct Spec {
     pub origin: Option<Box<Origin>>,
 }
 
+impl Spec {
+    pub(crate) fn is_protected_preview(&self) -> bool {
+        self.preview.as_ref().is_some_and(|rules| !rules.public)
+    }
+}
+
 /// One process of a release, for example `web`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessSpec {

@@ -302,7 +302,10 @@ fn allowlist_outlasts_the_failure_of_a_release_whose_deployment_has_ended() {
     day.deploy_until(Behaviour::BuildHangs, Phase::Building);
     day.change_behaviour(ReleaseId(2), Behaviour::FailsAllRequests);
     day.run_for(600_000);
-    assert!(day.instances().all(|i| i.release == ReleaseId(2)) && !day.problems().is_empty());
+    let running: Vec<_> = day.instances().map(|i| &day.state().releases[&i.release]).collect();
+    let is_guarded_copy =
+        |r: &&temps_core::model::Release| r.copy_of == Some(ReleaseId(1)) && r.spec.routes == day.spec.routes;
+    assert!(running.len() == 2 && running.iter().all(is_guarded_copy), "{}", day.timeline());
 }
 
 #[test]

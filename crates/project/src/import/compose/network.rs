@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::images;
 use super::layout::Group;
 use super::service::Service;
+use super::{Context, exposure, images};
 use crate::import::draft::Draft;
 use crate::import::{placeholder, values};
 
@@ -157,7 +157,12 @@ impl<'a> Network<'a> {
 }
 
 /// Writes `[network]` of all projects.
-pub(super) fn add_links(drafts: &mut [Draft], groups: &[Group<'_>], links: &[BTreeMap<&str, &Group<'_>>]) {
+pub(super) fn add_links(
+    drafts: &mut [Draft],
+    context: &Context<'_>,
+    groups: &[Group<'_>],
+    links: &[BTreeMap<&str, &Group<'_>>],
+) {
     let mut callers: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for ((draft, group), links) in drafts.iter_mut().zip(groups).zip(links) {
         for (name, target) in links {
@@ -187,7 +192,14 @@ pub(super) fn add_links(drafts: &mut [Draft], groups: &[Group<'_>], links: &[BTr
         }
     }
     for (draft, group) in drafts.iter_mut().zip(groups) {
-        draft.extend("network", "allow", callers.remove(group.project.as_str()).unwrap_or_default());
+        let callers = callers.remove(group.project.as_str()).unwrap_or_default();
+        // Otherwise the link would make it private.
+        let has_default_address_only = draft.get("routes", "domains").is_none() && !draft.is_closed;
+        if !callers.is_empty() && has_default_address_only && exposure::serves_http(context, group.primary())
+        {
+            draft.set("routes", "public", true);
+        }
+        draft.extend("network", "allow", callers);
     }
 }
 

@@ -1,0 +1,275 @@
+//! A person who owns one project, and uses one interface. What that interface cannot do, they do with the CLI.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use http::Method;
+use serde_json::{Value, json};
+use temps_tests::app::App;
+use temps_tests::clients::chrome::Chrome;
+use temps_tests::clients::dashboard;
+use temps_tests::clients::http_client::HttpClient;
+use temps_tests::clients::repository::Repository;
+use temps_tests::cluster::deployment::{deployment_number, json_list};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
+use temps_tests::error::{Result, TestError};
+use temps_tests::{check, check_eq, wait};
+
+use super::site::Site;
+
+const EVERY_HARM: &str = "no-password,no-allowlist,public-address,no-address,unmount:data,unmount:storage,\
+                          older-commit,other-application";
+/// The committer's time of a late commit, in Unix seconds.
+const LONG_AGO: u64 = 1_600_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Interface {
+    Cli,
+    Http,
+    Dashboard,
+    Git,
+}
+
+pub(super) struct Operator<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) project: String,
+    pub(super) interface: Interface,
+    pub(super) repository: Repository,
+    browser: Option<Chrome>,
+    /// The newest deployment of each version.
+    deployments: RefCell<BTreeMap<&'static str, u64>>,
+}
+
+/// What an interface has answered.
+#[derive(Debug)]
+pub(super) struct Reply {
+    /// The deployment, unless the request has failed.
+    pub(super) number: Option<u64>,
+    pub(super) text: String,
+}
+
+impl Reply {
+    pub(super) fn accepted(self) -> Result<u64> {
+        self.number.ok_or_else(|| TestError::new(format!("the request has failed: {}", self.text)))
+    }
+
+    pub(super) fn check_refused(&self, reason: &str) -> Result {
+        check!(self.number.is_none() && self.text.contains(reason), "no refusal with {reason:?}: {self:?}");
+        Ok(())
+    }
+}
+
+impl<'a> Operator<'a> {
+    pub(super) fn new(cluster: &'a Cluster, interface: Interface) -> Result<Self> {
+        let project = format!("{interface:?}").to_lowercase();
+        let browser =
+            (interface == Interface::Dashboard).then(|| dashboard::sign_in(cluster, "ada", 0)).transpose()?;
+        let repository = Repository::init(cluster, &project)?;
+        Ok(Self { cluster, project, interface, repository, browser, deployments: RefCell::default() })
+    }
+
+    /// Makes `site` the live release, whatever it replaces.
+    pub(super) fn arrange(&self, site: &Site) -> Result {
+        self.succeed(Reply { number: Some(self.start_arranging(site)?), text: String::new() })
+    }
+
+    pub(super) fn start_arranging(&self, site: &Site) -> Result<u64> {
+        self.commit(site)?;
+        let number = self.deploy_directory(&[EVERY_HARM])?.accepted()?;
+        self.deployments.borrow_mut().insert(site.version, number);
+        Ok(number)
+    }
+
+    pub(super) fn succeed(&self, reply: Reply) -> Result {
+        let deployment = self.cluster.await_finished(reply.accepted()?, DEPLOY_TIMEOUT)?;
+        check_eq!(deployment.phase, "succeeded", "{}", deployment.timeline());
+        Ok(())
+    }
+
+    pub(super) fn await_watched(&self, number: u64) -> Result {
+        let is_watched =
+            || self.cluster.deployment(number).is_ok_and(|deployment| deployment.phase == "watching");
+        wait::until("the watch period", DEPLOY_TIMEOUT, is_watched)
+    }
+
+    pub(super) fn deploy(&self, site: &Site, accept: &[&str]) -> Result<Reply> {
+        match self.interface {
+            Interface::Cli => self.commit(site).and_then(|()| self.deploy_directory(accept)),
+            Interface::Git => {
+                self.commit(site)?;
+                let mut push = self.repository.command(&["push", "--force", "temps", "main"]);
+                let output =
+                    push.args(accept.iter().map(|name| format!("--push-option=accept={name}"))).output()?;
+                self.reply(output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+            }
+            Interface::Http => {
+                let image = self.image(&self.project, site.version)?;
+                let settings = site.settings(&self.project, self.cluster.host_ip());
+                let commit = site.is_late.then(|| json!({ "hash": "a".repeat(40), "time": LONG_AGO }));
+                self.post(
+                    "deployments",
+                    &json!({ "image": image, "settings": settings, "commit": commit, "accept": accept }),
+                )
+            }
+            Interface::Dashboard => {
+                let page = format!("/deployments/{}", self.deployments.borrow()[site.version]);
+                // Every earlier deployment has an older commit, but only the late one is meant to test that.
+                let accept = [accept, if site.is_late { &[] } else { &["older-commit"] }].concat();
+                self.press(&page, &format!("{page}/redeploy"), &[])?;
+                self.confirm(&accept)
+            }
+        }
+    }
+
+    /// Deploys an image without any settings.
+    pub(super) fn deploy_image(&self, image: &str, accept: &[&str]) -> Result<Reply> {
+        match self.interface {
+            Interface::Cli | Interface::Git => self.run(&["deploy", "--image", image], accept),
+            Interface::Http => self.post("deployments", &json!({ "image": image, "accept": accept })),
+            Interface::Dashboard => {
+                self.press("/deploy", "/deployments", &[("project", &self.project), ("image", image)])?;
+                self.confirm(accept)
+            }
+        }
+    }
+
+    pub(super) fn restart(&self) -> Result<Reply> {
+        match self.interface {
+            Interface::Cli | Interface::Git => self.run(&["restart"], &[]),
+            Interface::Http => self.post("restart", &json!({})),
+            Interface::Dashboard => self.press_on_overview("restart").and_then(|()| self.confirm(&[])),
+        }
+    }
+
+    pub(super) fn rollback(&self) -> Result<Reply> {
+        self.rollback_after(&|| Ok(()))
+    }
+
+    /// Rolls back. `meanwhile` runs between the comparison and its confirmation.
+    pub(super) fn rollback_after(&self, meanwhile: &dyn Fn() -> Result) -> Result<Reply> {
+        match self.interface {
+            Interface::Cli | Interface::Git => self.run(&["rollback"], &[]),
+            Interface::Http => {
+                let comparison: Value =
+                    serde_json::from_str(&self.post("rollback/preview", &json!({}))?.text)?;
+                meanwhile()?;
+                self.post("rollback", &json!({ "seen": comparison["newest_deployment"] }))
+            }
+            Interface::Dashboard => {
+                self.press_on_overview("rollback")?;
+                meanwhile()?;
+                self.confirm(&[])
+            }
+        }
+    }
+
+    pub(super) fn stop(&self) -> Result {
+        match self.interface {
+            Interface::Cli | Interface::Git => {
+                self.cluster.cli().text(&["stop", "-p", &self.project, "-y"]).map(drop)
+            }
+            Interface::Http => self.post("stop", &json!({}))?.accepted().map(drop),
+            Interface::Dashboard => {
+                let (browser, path) = (self.browser()?, format!("/projects/{}/production", self.project));
+                browser.open(&dashboard::url_at(self.cluster, 0, &format!("{path}/settings")))?;
+                browser.click_and_confirm(&format!("form[action='{path}/stop'] button"))
+            }
+        }
+    }
+
+    /// Builds an image whose name has no registry behind it.
+    pub(super) fn image(&self, project: &str, build: &str) -> Result<String> {
+        let name = format!("{}:1/{project}:{build}", self.cluster.host_ip());
+        let context = self.cluster.write_app(&App::named(project, build)?)?;
+        self.cluster.engine(0)?.build(&name, context.as_ref())?;
+        Ok(name)
+    }
+
+    pub(super) fn newest_deployment(&self) -> Result<u64> {
+        let list = self.cluster.cli().json(&["deployments", "list", "-p", &self.project])?;
+        deployment_number(json_list(&list, "deployments").first().unwrap_or(&list))
+    }
+
+    fn commit(&self, site: &Site) -> Result {
+        if site.is_late {
+            self.repository.git(&["reset", "--soft", "HEAD~1"])?;
+        }
+        self.repository.commit(&site.app(&self.project, self.cluster.host_ip())?, site.version)?;
+        if site.is_late {
+            let mut amend =
+                self.repository.command(&["commit", "-q", "--amend", "--no-edit", "--allow-empty"]);
+            check!(
+                amend.env("GIT_COMMITTER_DATE", format!("@{LONG_AGO}")).status()?.success(),
+                "git has failed"
+            );
+        }
+        Ok(())
+    }
+
+    fn deploy_directory(&self, accept: &[&str]) -> Result<Reply> {
+        self.run(&["deploy", &self.repository.directory.to_string_lossy()], accept)
+    }
+
+    fn reply(&self, has_succeeded: bool, text: String) -> Result<Reply> {
+        Ok(Reply { number: has_succeeded.then(|| self.newest_deployment()).transpose()?, text })
+    }
+
+    fn run(&self, command: &[&str], accept: &[&str]) -> Result<Reply> {
+        let mut arguments = [command, &["-p", &self.project, "-y", "--detach"]].concat();
+        arguments.extend(accept.iter().flat_map(|name| ["--accept", name]));
+        let output = self.cluster.cli().run(&arguments)?;
+        check!([0, 6].contains(&output.code), "{output:#?}");
+        self.reply(output.code == 0, output.stdout + &output.stderr)
+    }
+
+    fn post(&self, action: &str, body: &Value) -> Result<Reply> {
+        let node = &self.cluster.nodes[0];
+        let root = std::fs::read_to_string(node.dir().join("identity/ca.pem"))?;
+        let mut client = HttpClient::connect_tls(node.config.listen_addr, "cluster.temps.internal", &root)?;
+        let path = format!("/api/v1/projects/{}/environments/production/{action}", self.project);
+        let bearer = format!("Bearer {}", self.cluster.cli().token);
+        let headers = [("authorization", &*bearer), ("content-type", "application/json")];
+        let response = client.send(Method::POST, &path, &headers, &body.to_string())?;
+        check!([200, 202, 409].contains(&response.status), "{}: {}", response.status, response.text());
+        self.reply(response.status != 409, response.text())
+    }
+
+    fn browser(&self) -> Result<&Chrome> {
+        self.browser.as_ref().ok_or_else(|| TestError::new("this operator has no browser"))
+    }
+
+    fn press_on_overview(&self, action: &str) -> Result {
+        let page = format!("/projects/{}/production", self.project);
+        self.press(&page, &format!("{page}/{action}"), &[])
+    }
+
+    /// Submits a form of a page, and waits for the confirmation.
+    fn press(&self, page: &str, action: &str, fields: &[(&str, &str)]) -> Result {
+        let browser = self.browser()?;
+        browser.open(&dashboard::url_at(self.cluster, 0, page))?;
+        for (name, value) in fields {
+            browser.fill_input(&format!("input[name={name}]"), value)?;
+        }
+        browser.click(&format!("form[action='{action}'] button"))?;
+        browser.await_text("body", "No, go back")
+    }
+
+    /// Confirms the open comparison, without the browser's own check of the boxes.
+    fn confirm(&self, accept: &[&str]) -> Result<Reply> {
+        let browser = self.browser()?;
+        let shown = browser.text("body")?;
+        browser.evaluate(&format!(
+            "window.isOld = document.forms[0].noValidate = true;
+             for (const name of {}) document.getElementsByName('accept.' + name)[0]?.click();",
+            json!(accept)
+        ))?;
+        browser.click("form button")?;
+        let is_loaded = "return !window.isOld && document.readyState == 'complete'";
+        wait::until("the answer", DEPLOY_TIMEOUT, || {
+            browser.evaluate(is_loaded).is_ok_and(|value| value == true)
+        })?;
+        let is_deployment =
+            browser.url()?.path().strip_prefix("/deployments/").is_some_and(|rest| !rest.contains('/'));
+        self.reply(is_deployment, shown + &browser.text("body")?)
+    }
+}
