@@ -137,6 +137,7 @@ fn later_deployment<'a>(
     let is_later = newest.id > recorded
         && newest.kind == DeploymentKind::Deploy
         && commit.reference == branch
+        && !commit.dirty
         && recorded_release.spec.commit.as_ref() != Some(commit);
     is_later.then_some((&commit.hash, newest.id))
 }

@@ -28,7 +28,7 @@ pub struct DeployJob {
     pub environment: String,
     pub file: ProjectFile,
     /// Path where `temps.toml` was expected. `None` if the file exists.
-    pub(crate) missing_file_path: Option<PathBuf>,
+    pub missing_file_path: Option<PathBuf>,
     pub image: Option<String>,
     /// The names of the harms that the person accepts.
     pub accepted: Vec<String>,

@@ -81,8 +81,8 @@ pub fn render(comparison: &Comparison) -> Option<String> {
 /// Returns the error for a comparison with harms that were not accepted.
 #[must_use]
 pub fn refusal(comparison: &Comparison, accept_by: AcceptBy) -> Option<Failure> {
-    let refused: Vec<_> = comparison.harms.iter().filter(|harm| !harm.accepted).collect();
-    let names = escape(&refused.iter().map(|harm| harm.name.as_str()).collect::<Vec<_>>().join(","));
+    // Name the accepted harms too, so that the list can replace the one that was given.
+    let names = escape(&comparison.harms.iter().map(|harm| harm.name.as_str()).collect::<Vec<_>>().join(","));
     let way = match accept_by {
         AcceptBy::Flag => format!("add  --accept {names}"),
         AcceptBy::PushOption => format!("push with  -o accept={names}"),
@@ -91,7 +91,11 @@ pub fn refusal(comparison: &Comparison, accept_by: AcceptBy) -> Option<Failure> 
         }
     };
     let failure = Failure::new(Code::Conflict, escape(&comparison.refusal));
-    (!refused.is_empty()).then(|| failure.help(format!("to do it on purpose, {way}")))
+    comparison
+        .harms
+        .iter()
+        .any(|harm| !harm.accepted)
+        .then(|| failure.help(format!("to do it on purpose, {way}")))
 }
 
 fn print(screen: &mut Screen, comparison: &Comparison) {

@@ -5,12 +5,13 @@ mod operator;
 mod site;
 mod visitor;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::json_list;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
-use temps_tests::error::{Context, Result};
+use temps_tests::error::{Context, Result, TestError};
 use temps_tests::{check, check_eq, parallel, wait};
 
 use self::operator::{Interface, Operator, Reply};
@@ -47,24 +48,26 @@ const STORIES: [Story; 8] = [
 fn ordinary_mistakes_do_no_harm_through_any_interface() -> Result {
     let cluster = Cluster::start_with(Backend::Docker, 1, "60s")?;
     let interfaces = [Interface::Cli, Interface::Http, Interface::Dashboard, Interface::Git];
+    let failures = Mutex::new(Vec::new());
     parallel::all(interfaces.len(), |index| {
         let operator = Operator::new(&cluster, interfaces[index])?;
-        run_table(&operator).context(&operator.project)
+        let found =
+            run_table(&operator)?.into_iter().map(|failure| format!("{}: {failure}", operator.project));
+        failures.lock().extend(found);
+        Ok(())
     })?;
+    check!(failures.lock().is_empty(), "{}", failures.lock().join("\n"));
     cluster.close()
 }
 
-fn run_table(operator: &Operator<'_>) -> Result {
+/// Returns the rows that have failed.
+fn run_table(operator: &Operator<'_>) -> Result<Vec<TestError>> {
     operator.arrange(&Site::protected("first"))?;
     operator.store_order()?;
     operator.check_commit()?;
-    for (name, slip, harm) in SLIPS {
-        make_slip(operator, slip, harm).context(name)?;
-    }
-    for (name, story) in STORIES {
-        story(operator).context(name)?;
-    }
-    Ok(())
+    let slips = SLIPS.into_iter().map(|(name, slip, harm)| make_slip(operator, slip, harm).context(name));
+    let stories = STORIES.into_iter().map(|(name, story)| story(operator).context(name));
+    Ok(slips.chain(stories).filter_map(Result::err).collect())
 }
 
 fn make_slip(operator: &Operator<'_>, slip: fn(&mut Site), harm: &str) -> Result {
@@ -160,7 +163,7 @@ fn stop_cancels_the_deployment(operator: &Operator<'_>) -> Result {
     operator.arrange(&Site::protected("proven"))?;
     let number = operator.start_arranging(&Site { is_watched: true, ..Site::protected("unproven") })?;
     operator.await_watched(number)?;
-    operator.stop()?;
+    operator.stop(&[])?.accepted()?;
     let output = operator.cluster.cli().run(&["deployments", "watch", &number.to_string()])?;
     check!(output.code == 3 && output.stderr.contains("the environment is stopped"), "{output:#?}");
     operator.cluster.cli().text(&["start", "-p", &operator.project])?;
@@ -169,16 +172,25 @@ fn stop_cancels_the_deployment(operator: &Operator<'_>) -> Result {
 
 fn recognised_data_is_not_discarded(operator: &Operator<'_>) -> Result {
     operator.arrange(&Site { file: "/orders.sqlite3", ..Site::protected("careless") })?;
-    operator.store_order()?;
-    wait::until("the database to be recognised", DEPLOY_TIMEOUT, || {
-        operator.status().is_ok_and(|status| status["risks"].to_string().contains("/orders.sqlite3"))
-    })?;
+    let store_order = || {
+        operator.store_order()?;
+        wait::until("the database to be recognised", DEPLOY_TIMEOUT, || {
+            operator
+                .status()
+                .is_ok_and(|status| status["risks"].to_string().contains("/orders.sqlite3 is not in"))
+        })
+    };
+    store_order()?;
     let (image, harm) = (operator.image(&operator.project, "next")?, "discard:/orders.sqlite3");
     for reply in [operator.deploy_image(&image, &[])?, operator.restart()?, operator.rollback()?] {
         reply.check_refused(harm)?;
     }
+    operator.stop(&[])?.check_refused(harm)?;
     operator.check_protected("careless")?;
-    operator.succeed(operator.deploy_image(&image, &[harm])?)
+    operator.succeed(operator.deploy_image(&image, &[harm])?)?;
+    store_order()?;
+    operator.stop(&[harm])?.accepted()?;
+    operator.cluster.cli().text(&["start", "-p", &operator.project]).map(drop)
 }
 
 fn repetition_says_that_nothing_changed(operator: &Operator<'_>) -> Result {

@@ -42,7 +42,7 @@ fn follow_secrets_and_domains(cluster: &mut Cluster) -> Result {
     cli.text(&["env", "set", "-p", "derived", "PLAIN=plain"])?;
     let refusal = cli.run(&["deploy", "-p", "derived", &dir, "-y"])?;
     check!(refusal.code != 0 && refusal.stderr.contains("not set in production: STORE_URL"), "{refusal:#?}");
-    let dry_run = cli.run(&["deploy", "-p", "derived", &dir, "--dry-run"])?;
+    let dry_run = cli.run(&["deploy", "-p", "derived", &dir, "--dry-run", "--all-settings"])?;
     check!(dry_run.code == 6 && dry_run.stdout.contains("[processes.web]"), "{dry_run:#?}");
     check_eq!(dry_run.stderr.lines().last(), refusal.stderr.lines().last(), "the refusal comes last");
     cluster.set_secret("derived", "production", "STORE_URL", "postgres://app:p%40ss@db/app")?;

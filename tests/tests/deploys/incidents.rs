@@ -202,7 +202,7 @@ fn rollback_keeps_a_rotated_secret_and_a_failed_one_can_be_withdrawn() -> Result
         cluster.set_secret("hello", "production", "KEY", "rotated")?;
         check_eq!(run("restart -y")?.code, 0, "the rotation");
         let output = run("deployments rollback -y")?;
-        check!(output.code == 0 && output.stderr.contains("keeps the new value of KEY"), "{output:?}");
+        check!(output.code == 0 && output.stderr.contains("Keeps     the new value of KEY"), "{output:?}");
         await_live("v1", "rotated")?;
 
         cluster.set_secret("hello", "production", "EXIT_AT_ONCE", "1")?;

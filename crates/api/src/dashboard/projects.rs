@@ -15,7 +15,7 @@ use tonic::Status;
 use super::environment::reveal_values;
 use super::form::FormFields;
 use super::outcome::{OUTCOME_PURGED, OUTCOME_UNCHANGED, redirect_with_outcome};
-use super::release::ReleaseForm;
+use super::release::{ReleaseForm, accepted_harms, confirm_stop};
 use super::session::PostedForm;
 use super::{PageResult, command};
 use crate::auth::caller::Caller;
@@ -48,6 +48,11 @@ pub(super) async fn handle_action(
             _ => ReleaseForm::Restart(RestartRequest { project, environment, ..RestartRequest::default() }),
         };
         return form.handle(&context, session.caller, &format!("{path}/{action}"), &fields).await;
+    }
+    if action == "stop"
+        && let Some(page) = confirm_stop(&context, &session.caller, (&project, &environment), &fields)
+    {
+        return page;
     }
     if action == "remove" {
         let request = RemoveEnvironmentRequest { project, environment };
@@ -153,7 +158,7 @@ async fn apply_change(
             Ok(Operations::reset_scale(context, caller, request).await?.no_change)
         }
         "stop" => {
-            let request = StopEnvironmentRequest { project, environment };
+            let request = StopEnvironmentRequest { project, environment, accept: accepted_harms(fields) };
             Ok(Operations::stop_environment(context, caller, request).await?.no_change)
         }
         "start" => {

@@ -1,6 +1,8 @@
 //! The forms that start a deployment. Each first shows what it would change, and acts once that is confirmed.
 
 use askama::Template;
+use temps_core::model::Role;
+use temps_core::releasing::{Harm, harms_of_stop};
 use temps_wire::proto::{
     Accepted, Comparison, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest,
 };
@@ -11,6 +13,7 @@ use super::form::FormFields;
 use super::{PageResult, render};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::deployments::comparison::harm_to_proto;
 use crate::operations::Operations;
 use crate::result::ApiResult;
 
@@ -38,6 +41,39 @@ struct ConfirmationPage<'a> {
     fields: Vec<(&'a str, &'a str)>,
 }
 
+pub(super) fn accepted_harms(fields: &FormFields) -> Vec<String> {
+    fields.with_prefix(ACCEPT_PREFIX).map(|(name, _)| name.to_owned()).collect()
+}
+
+/// Returns the fields that a confirmation passes on.
+fn inputs(fields: &FormFields) -> Vec<(&str, &str)> {
+    fields
+        .with_prefix("")
+        .filter(|(name, _)| *name != SEEN_FIELD && !name.starts_with(ACCEPT_PREFIX))
+        .collect()
+}
+
+/// Returns the page on which a person accepts the harms of a stop, if there are any that they have not accepted.
+pub(super) fn confirm_stop(
+    context: &ApiContext,
+    caller: &Caller,
+    (project, environment): (&str, &str),
+    fields: &FormFields,
+) -> Option<PageResult> {
+    caller.grant.project_role(project).filter(|role| *role >= Role::Deployer)?;
+    let harms = harms_of_stop(
+        &context.ledger.state(),
+        project,
+        environment,
+        &accepted_harms(fields).into_iter().collect(),
+    );
+    let comparison = Comparison { harms: harms.iter().map(harm_to_proto).collect(), ..Comparison::default() };
+    let (question, path) =
+        (format!("Stop {project} / {environment}"), format!("/projects/{project}/{environment}/stop"));
+    let page = ConfirmationPage { question, problem: None, comparison, path: &path, fields: inputs(fields) };
+    Harm::refusal(&harms).map(|_| render(&page))
+}
+
 impl ReleaseForm {
     /// Handles the form, which was posted to `path`.
     pub(super) async fn handle(
@@ -49,8 +85,7 @@ impl ReleaseForm {
     ) -> PageResult {
         let mut problem = None;
         if let Ok(seen) = fields.get(SEEN_FIELD).parse() {
-            let accept = fields.with_prefix(ACCEPT_PREFIX).map(|(name, _)| name.to_owned()).collect();
-            match self.clone().submit(context, caller.clone(), accept, Some(seen)).await {
+            match self.clone().submit(context, caller.clone(), accepted_harms(fields), Some(seen)).await {
                 Ok(accepted) => return redirect_to_deployment(&accepted),
                 Err(status) if status.code() == Code::AlreadyExists => problem = Some(status),
                 Err(status) => return Err(status.into()),
@@ -63,8 +98,7 @@ impl ReleaseForm {
             false => "Nothing was changed. Accept each change that is marked below, or go back.".to_owned(),
         });
         let status = if problem.is_some() { http::StatusCode::CONFLICT } else { http::StatusCode::OK };
-        let is_input = |(name, _): &(&str, &str)| *name != SEEN_FIELD && !name.starts_with(ACCEPT_PREFIX);
-        let fields = fields.with_prefix("").filter(is_input).collect();
+        let fields = inputs(fields);
         let question = self.question(&comparison);
         let mut page = render(&ConfirmationPage { question, problem, comparison, path, fields })?;
         *page.status_mut() = status;

@@ -21,6 +21,7 @@ use crate::auth::authenticate::Credentials;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::deployments::images;
+use crate::refusal::truncate_message;
 use crate::result::ApiResult;
 
 const DEPLOY_PATH: &str = "/projects/{project}/environments/{environment}/deployments";
@@ -129,11 +130,9 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
         }
         (None, None) => None,
     };
-    let mut spec = body
-        .settings
-        .map(serde_json::from_value::<Spec>)
-        .transpose()
-        .map_err(|e| Status::invalid_argument(format!("the settings cannot be parsed: {e}")))?;
+    let mut spec = body.settings.map(serde_json::from_value::<Spec>).transpose().map_err(|e| {
+        Status::invalid_argument(truncate_message(format!("the settings cannot be parsed: {e}")))
+    })?;
     if let Some(spec) = &mut spec {
         spec.origin.get_or_insert_default().has_file = true;
     }

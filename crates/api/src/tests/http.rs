@@ -118,11 +118,11 @@ async fn http_api_covers_every_grpc_operation() {
         }
     }
     documented_operations.sort();
-    // Pushes over HTTP use git's own protocol, and only the CLI can make a delta.
-    let names = ROLES
-        .iter()
-        .map(|(name, _)| (*name).to_owned())
-        .filter(|name| !["push", "get_bundle_base", "put_bundle_delta"].contains(&name.as_str()));
+    // A deployment's preview has its comparison. Pushes over HTTP use git's own protocol, and only the CLI
+    // can make a delta.
+    let names = ROLES.iter().map(|(name, _)| (*name).to_owned()).filter(|name| {
+        !["compare_deploy", "push", "get_bundle_base", "put_bundle_delta"].contains(&name.as_str())
+    });
     let mut operations: Vec<_> = names.collect();
     operations.sort();
     assert_eq!(documented_operations, operations);
@@ -152,7 +152,7 @@ async fn reads_and_writes_over_http() {
     let request =
         TestRequest { token, method: "POST", path, body: Some(project.to_string().into()), headers: &[] };
     let response = send(&cluster, request).await;
-    assert_eq!((response.status, response.text.as_str()), (200, "{}"));
+    assert_eq!((response.status, response.text.as_str()), (200, r#"{"no_change":false}"#));
     // Reusing a key for a different operation does not replay the earlier result.
     let cancel_request = TestRequest {
         token,
@@ -221,7 +221,7 @@ async fn invalid_requests_get_problem_responses() {
     let many_values = json!({ "settings": vec![json!({ "a": 1 }); 25_000] });
     assert_problem(&post(url, many_values).await, 400, "more than 50000 JSON values");
     let long_text = json!({ "settings": "\",[".repeat(100_000) });
-    assert_problem(&post(url, long_text).await, 400, "has no release to take defaults from");
+    assert_problem(&post(url, long_text).await, 400, "the settings cannot be parsed");
 
     let admin_token = cluster.admin_token.reveal();
     let plain_text_request = TestRequest {
@@ -290,7 +290,8 @@ async fn uploads_and_deploys_bundle_over_http() {
     });
     let url = "/api/v1/projects/other/environments/production/deployments";
     let response = send_as_admin(&cluster, "POST", url, Some(request)).await.json();
-    assert_eq!(response, json!({ "deployment": number + 1, "no_change": false, "covered": [] }));
+    assert_eq!([&response["deployment"], &response["no_change"]], [&json!(number + 1), &json!(false)]);
+    assert_eq!(response["comparison"]["heading"], "The first release of other (production)");
     let detail =
         send_as_admin(&cluster, "GET", &format!("/api/v1/deployments/{}", number + 1), None).await.json();
     assert_eq!(detail["deployment"]["project"], json!("other"));

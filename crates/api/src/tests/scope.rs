@@ -110,6 +110,7 @@ async fn call_on_target(api: &mut Api, operation: &str, target: ProjectResources
     });
     match operation {
         "deploy" => return api.deploy(deploy_request).await.map(drop),
+        "compare_deploy" => return api.compare_deploy(deploy_request).await.map(drop),
         "preview_deployment" => return api.preview_deployment(deploy_request).await.map(drop),
         "create_project" => fields["name"] = json!(project),
         "purge_assets" => fields["all"] = json!(true),

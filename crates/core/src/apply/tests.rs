@@ -5,8 +5,8 @@ use crate::command::{
     Action, Command, Entry, LOG_FORMAT, NewNode, Observation, Outcome, Receipt, Rejection, Resource,
 };
 use crate::model::{
-    Artifact, ClusterState, DeploymentId, Exit, Health, InstanceId, Maintenance, NodeId, ObservedState,
-    Phase, ProcessSpec, Redacted, ReleaseVerdict, Source, Spec, Variables,
+    Artifact, ClusterState, DeploymentId, Exit, InstanceId, Maintenance, NodeId, ObservedState, Phase,
+    ProcessSpec, Redacted, ReleaseVerdict, Source, Spec, Variables,
 };
 use crate::nodes::assignment::{Assignment, AssignmentUpdater, assignment};
 use crate::routing::table_builder::TableBuilder;
@@ -492,7 +492,6 @@ fn clock_is_monotonic_and_newer_log_formats_are_rejected() {
 fn debug_output_redacts_variables() {
     let mut secret_spec = spec();
     secret_spec.variables.insert("KEY".to_owned(), Redacted("CANARY-7f3a91".to_owned()));
-    secret_spec.health = Health::default();
     let mut cluster = Cluster::new();
     let command = deploy('a', secret_spec);
     assert!(!format!("{command:?}").contains("CANARY"));

@@ -67,7 +67,7 @@ pub use id::{
 };
 pub use monitoring::event::{
     DataEvent, DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject,
-    EventType, MachineEvent, MigrationEvent, TargetEvent, UnguardedReason,
+    EventType, KeptSetting, MachineEvent, MigrationEvent, TargetEvent, UnguardedReason,
 };
 pub use monitoring::notify::{
     Channel, ChannelSecret, ChannelTestResult, DeploymentSnapshot, FailedNotification,

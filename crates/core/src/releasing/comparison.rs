@@ -66,7 +66,11 @@ impl Comparison {
             let login = to.spec.routes.options.basic_auth.as_ref();
             let names = values::changed_names(original, to).into_iter().filter(|name| Some(name) != login);
             let values = names.map(|name| format!("the new value of {name}"));
-            kept::setting_names(original, to).into_iter().chain(values).collect()
+            kept::settings(original, to)
+                .iter()
+                .map(crate::model::KeptSetting::describe)
+                .chain(values)
+                .collect()
         });
         Self {
             from: from.cloned(),
@@ -81,16 +85,10 @@ impl Comparison {
         }
     }
 
-    /// Returns the harms that the person has not accepted. The request is refused if there are any.
-    pub fn refused_harms(&self) -> impl Iterator<Item = &Harm> {
-        self.harms.iter().filter(|harm| !harm.is_accepted)
-    }
-
     /// Says why the request is refused, if it is.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
-        let texts: Vec<_> = self.refused_harms().map(|harm| harm.text.as_str()).collect();
-        (!texts.is_empty()).then(|| format!("nothing was changed. {}", texts.join(" ")))
+        Harm::refusal(&self.harms)
     }
 }
 

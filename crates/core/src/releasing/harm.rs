@@ -1,6 +1,8 @@
 //! The changes that are refused unless the request names them. Each is easy to cause by accident, and would open
 //! an application, lose data or undo somebody's work.
 
+use std::collections::BTreeSet;
+
 use super::{Deploy, Intent, Request};
 use crate::container_data::{self, is_disposable, is_within};
 use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source, UnsavedData};
@@ -15,6 +17,35 @@ pub struct Harm {
     /// Says what would happen and why, in whole sentences.
     pub text: String,
     pub is_accepted: bool,
+}
+
+impl Harm {
+    /// Says why a request with these harms is refused, if it is.
+    #[must_use]
+    pub fn refusal(harms: &[Self]) -> Option<String> {
+        let texts: Vec<_> =
+            harms.iter().filter(|harm| !harm.is_accepted).map(|harm| harm.text.as_str()).collect();
+        (!texts.is_empty()).then(|| format!("nothing was changed. {}", texts.join(" ")))
+    }
+
+    fn new((name, text): Finding, accepted: &BTreeSet<String>) -> Self {
+        Self { is_accepted: accepted.contains(&name), name, text }
+    }
+}
+
+/// Returns the harms of stopping an environment, which removes its containers as a deployment does.
+#[must_use]
+pub fn harms_of_stop(
+    state: &ClusterState,
+    project: &str,
+    name: &str,
+    accepted: &BTreeSet<String>,
+) -> Vec<Harm> {
+    let environment =
+        state.environment(project, name).filter(|e| e.status.is_active() && e.preview.is_none());
+    let unsaved =
+        environment.and_then(|e| Some(container_data::unsaved(state, e.id, &state.live_release(e)?.spec)));
+    unsaved.into_iter().flatten().map(|data| Harm::new(discard(data), accepted)).collect()
 }
 
 /// A request that replaces the release `from` with `to`.
@@ -35,7 +66,9 @@ impl Change<'_> {
         let mut findings = Vec::new();
         // A rollback goes back in code on purpose.
         if !matches!(self.request.intent, Intent::Rollback { .. }) {
-            findings.extend(self.other_application().or_else(|| self.older_commit()));
+            findings.extend(
+                self.other_application().or_else(|| self.older_commit()).or_else(|| self.dropped_commit()),
+            );
         }
         findings.extend(self.opened_access());
         findings.extend(self.lost_addresses());
@@ -44,8 +77,7 @@ impl Change<'_> {
             findings.extend(self.unmounted_volumes());
             findings.extend(self.discarded_data().filter(|_| !self.is_repair()).map(discard));
         }
-        let to_harm = |(name, text)| Harm { is_accepted: self.request.accepted.contains(&name), name, text };
-        findings.into_iter().map(to_harm).collect()
+        findings.into_iter().map(|finding| Harm::new(finding, &self.request.accepted)).collect()
     }
 
     /// Returns the data in the old containers. A path that gets a volume is left out, because that is
@@ -108,6 +140,24 @@ impl Change<'_> {
                 live.summary()
             );
             (OLDER_COMMIT.to_owned(), text)
+        })
+    }
+
+    /// Finds a colleague's commit that was not pulled. Authors may amend or rebase their own.
+    fn dropped_commit(&self) -> Option<Finding> {
+        let (live, new) = (self.from.spec.commit.as_ref()?, self.to.spec.commit.as_ref()?);
+        let is_same_branch = live.reference == new.reference && !live.reference.is_empty();
+        let is_dropped = is_same_branch
+            && live.author != new.author
+            && new.diverges_from(live)
+            && !new.is_older_than(live);
+        (is_dropped && self.to.spec.preview.is_none() && !self.is_repair()).then(|| {
+            let text = format!(
+                "This would undo somebody else's work: {} is deployed, and is not in the history of {}. Pull first.",
+                live.summary(),
+                new.short_hash()
+            );
+            (format!("drop-commit:{}", live.short_hash()), text)
         })
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::values;
 use crate::model::{
-    ClusterState, Environment, Release, RotatedSecrets, RouteRules, RuntimeKind, Spec, Variables,
+    ClusterState, Environment, KeptSetting, Release, RotatedSecrets, RouteRules, RuntimeKind, Spec, Variables,
 };
 use crate::routing::{domains, routes, shared_hosts};
 
@@ -60,40 +60,36 @@ pub(crate) fn after_request(
     copy(state, environment, to, &values, choice)
 }
 
-/// Names what `copy` does not take from `original`, apart from values.
-#[must_use]
-pub fn setting_names(original: &Release, copy: &Release) -> Vec<String> {
+/// Returns what `copy` does not take from `original`, apart from values.
+pub(crate) fn settings(original: &Release, copy: &Release) -> Vec<KeptSetting> {
     let (old, new) = (&*original.spec, &*copy.spec);
     let (old_options, options) = (&old.routes.options, &new.routes.options);
+    let has_password = options.basic_auth.is_some() || new.is_protected_preview();
     let rows = [
         (
-            login(original) != login(copy),
-            if options.basic_auth.is_some() { "the password" } else { "access without a password" },
-        ),
-        (
-            old.is_protected_preview() != new.is_protected_preview(),
-            if new.is_protected_preview() { "the preview's password" } else { "the public preview" },
+            login(original) != login(copy) || old.is_protected_preview() != new.is_protected_preview(),
+            if has_password { KeptSetting::Password } else { KeptSetting::NoPassword },
         ),
         (
             old_options.allow != options.allow,
-            if options.allow.is_empty() { "access from every network" } else { "the allowlist" },
+            if options.allow.is_empty() { KeptSetting::NoAllowlist } else { KeptSetting::Allowlist },
         ),
         (
             old.routes.public != new.routes.public,
-            if new.routes.is_private() { "the application private" } else { "the public address" },
+            if new.routes.is_private() { KeptSetting::Private } else { KeptSetting::Public },
         ),
-        (old.network.allow != new.network.allow, "the projects that may link to it"),
+        (old.network.allow != new.network.allow, KeptSetting::LinkingProjects),
         (
             (&old.routes.domains, &old_options.redirect_from)
                 != (&new.routes.domains, &options.redirect_from),
-            "the domains",
+            KeptSetting::Domains,
         ),
-        (old.routes.path_prefix != new.routes.path_prefix, "the path on its shared domain"),
-        (old.backup != new.backup, "the backup settings"),
+        (old.routes.path_prefix != new.routes.path_prefix, KeptSetting::Path),
+        (old.backup != new.backup, KeptSetting::Backups),
     ];
-    let names = rows.into_iter().filter(|(differs, _)| *differs).map(|(_, name)| name.to_owned());
+    let settings = rows.into_iter().filter(|(differs, _)| *differs).map(|(_, setting)| setting);
     let volumes = new.volumes.keys().filter(|name| !old.volumes.contains_key(*name));
-    names.chain(volumes.map(|name| format!("the volume {name}"))).collect()
+    settings.chain(volumes.cloned().map(KeptSetting::Volume)).collect()
 }
 
 fn login(release: &Release) -> Option<(&String, Option<&crate::model::Redacted>)> {

@@ -144,6 +144,12 @@ fn request_is_refused_for_each_harm_and_for_nothing_else() {
     let changed = |change: fn(&mut Spec)| with(|spec| (protect(spec), change(spec)).1);
     let linked = |spec: &mut Spec| _ = spec.network.allow.insert("web".to_owned());
     let private = || with(|spec| (linked(spec), spec.routes.public = Some(false)).1);
+    let sibling = |author: &str| {
+        let mut spec = commit(5, 60, "main");
+        spec.commit =
+            spec.commit.map(|commit| Commit { hash: "a".repeat(40), author: author.to_owned(), ..commit });
+        spec
+    };
     let rows: Vec<(Spec, Spec, &[&str])> = vec![
         (with(protect), with(|_| {}), &["no-password", "no-allowlist", "unmount:data"]),
         (
@@ -164,6 +170,8 @@ fn request_is_refused_for_each_harm_and_for_nothing_else() {
         (commit(5, 50, "main"), commit(4, 50, "main"), &["older-commit"]),
         (commit(5, 50, "main"), commit(6, 10, "main"), &[]),
         (commit(5, 50, "main"), commit(5, 50, "main"), &[]),
+        (commit(5, 50, "main"), sibling("Bob"), &["drop-commit:5555555"]),
+        (commit(5, 50, "main"), sibling(""), &[]),
         (commit(5, 50, "feature"), commit(2, 20, "main"), &[]),
         (from(Some("shop"), None, None), from(Some("blog"), None, None), &["other-application"]),
         (from(Some("blog"), None, None), from(Some("blog"), None, None), &[]),

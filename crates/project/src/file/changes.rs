@@ -49,6 +49,7 @@ pub fn changed_settings(old: Option<&Spec>, new: &Spec) -> Vec<ChangedSetting> {
 }
 
 fn flatten(spec: Spec) -> BTreeMap<String, Value> {
+    let is_public = !spec.routes.is_private();
     let file = ProjectFile { spec, ..ProjectFile::default() };
     // Settings from the HTTP API can have numbers that are too large for TOML.
     let mut sections = toml::Table::try_from(FileView::new("", &file)).unwrap_or_else(|error| {
@@ -64,6 +65,11 @@ fn flatten(spec: Spec) -> BTreeMap<String, Value> {
             value => _ = settings.insert(key, value),
         }
     }
+    if is_public {
+        settings.insert("routes.public".to_owned(), true.into());
+    }
+    // This default comes and goes with the password.
+    settings.retain(|key, value| key != "routes.pass_authorization" || *value != false.into());
     settings
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::file::{self, ProjectFile};
 use crate::needs::{Certainty, NamedVariable, Setting};
 
-const HEADER: &str = "# `temps deploy --dry-run` shows every setting, including the defaults.\n";
+const HEADER: &str = "# `temps deploy --dry-run --all-settings` also shows the defaults.\n";
 const VARIABLES_HEADER: &str =
     "# The project names these variables, and the list can be incomplete. Set those that production needs.
 # This file gets committed, so set secrets with `temps secrets set NAME`.\n";

@@ -163,16 +163,18 @@ impl<'a> Operator<'a> {
         }
     }
 
-    pub(super) fn stop(&self) -> Result {
+    pub(super) fn stop(&self, accept: &[&str]) -> Result<Reply> {
         match self.interface {
-            Interface::Cli | Interface::Git => {
-                self.cluster.cli().text(&["stop", "-p", &self.project, "-y"]).map(drop)
-            }
-            Interface::Http => self.post("stop", &json!({}))?.accepted().map(drop),
+            Interface::Cli | Interface::Git => self.run(&["stop"], accept),
+            Interface::Http => self.post("stop", &json!({ "accept": accept })),
             Interface::Dashboard => {
                 let (browser, path) = (self.browser()?, format!("/projects/{}/production", self.project));
                 browser.open(&dashboard::url_at(self.cluster, 0, &format!("{path}/settings")))?;
-                browser.click_and_confirm(&format!("form[action='{path}/stop'] button"))
+                self.navigate(|| browser.click_and_confirm(&format!("form[action='{path}/stop'] button")))?;
+                if browser.url()?.path() != path {
+                    return self.confirm(accept);
+                }
+                self.reply(true, browser.text("body")?)
             }
         }
     }
@@ -215,7 +217,8 @@ impl<'a> Operator<'a> {
     }
 
     fn run(&self, command: &[&str], accept: &[&str]) -> Result<Reply> {
-        let mut arguments = [command, &["-p", &self.project, "-y", "--detach"]].concat();
+        let mut arguments = [command, &["-p", &self.project, "-y"]].concat();
+        arguments.extend((command != ["stop"]).then_some("--detach"));
         arguments.extend(accept.iter().flat_map(|name| ["--accept", name]));
         let output = self.cluster.cli().run(&arguments)?;
         check!([0, 6].contains(&output.code), "{output:#?}");
@@ -259,17 +262,23 @@ impl<'a> Operator<'a> {
         let browser = self.browser()?;
         let shown = browser.text("body")?;
         browser.evaluate(&format!(
-            "window.isOld = document.forms[0].noValidate = true;
+            "document.forms[0].noValidate = true;
              for (const name of {}) document.getElementsByName('accept.' + name)[0]?.click();",
             json!(accept)
         ))?;
-        browser.click("form button")?;
+        let question = browser.url()?;
+        self.navigate(|| browser.click("form button"))?;
+        self.reply(browser.url()? != question, shown + &browser.text("body")?)
+    }
+
+    /// Waits for the page that `click` leads to.
+    fn navigate(&self, click: impl FnOnce() -> Result) -> Result {
+        let browser = self.browser()?;
+        browser.evaluate("window.isOld = true")?;
+        click()?;
         let is_loaded = "return !window.isOld && document.readyState == 'complete'";
         wait::until("the answer", DEPLOY_TIMEOUT, || {
             browser.evaluate(is_loaded).is_ok_and(|value| value == true)
-        })?;
-        let is_deployment =
-            browser.url()?.path().strip_prefix("/deployments/").is_some_and(|rest| !rest.contains('/'));
-        self.reply(is_deployment, shown + &browser.text("body")?)
+        })
     }
 }

@@ -88,6 +88,7 @@ impl Site {
                 "latency_floor": 1_000, "min_requests": 20, "warm": false,
             },
             "routes": {
+                "path_prefix": "/",
                 "domains": list(self.domain, format!("{project}.test")),
                 "options": {
                     "redirect_from": [], "strip_prefix": false, "affinity": false,

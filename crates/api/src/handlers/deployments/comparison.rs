@@ -33,11 +33,6 @@ pub(crate) fn to_proto(
         name: name.clone(),
         change: change.as_str().to_owned(),
     };
-    let to_harm = |harm: &temps_core::releasing::Harm| proto::Harm {
-        name: harm.name.clone(),
-        text: harm.text.clone(),
-        accepted: harm.is_accepted,
-    };
     proto::Comparison {
         project: project.to_owned(),
         environment: environment.to_owned(),
@@ -50,7 +45,7 @@ pub(crate) fn to_proto(
         values: comparison.values.iter().map(to_value).collect(),
         removed: comparison.removed.clone(),
         kept: comparison.kept.clone(),
-        harms: comparison.harms.iter().map(to_harm).collect(),
+        harms: comparison.harms.iter().map(harm_to_proto).collect(),
         refusal: comparison.refusal().unwrap_or_default(),
         no_change: comparison.no_change,
         target: comparison.target.map(|id| id.0),
@@ -60,6 +55,10 @@ pub(crate) fn to_proto(
             None => format!("The first release of {project} ({environment})"),
         },
     }
+}
+
+pub(crate) fn harm_to_proto(harm: &temps_core::releasing::Harm) -> proto::Harm {
+    proto::Harm { name: harm.name.clone(), text: harm.text.clone(), accepted: harm.is_accepted }
 }
 
 fn lines(comparison: &Comparison, settings: &[proto::ChangedSetting]) -> Vec<ComparisonLine> {

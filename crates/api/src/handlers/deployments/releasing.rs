@@ -3,7 +3,7 @@
 
 use temps_core::command::{Outcome, Receipt, Rejection};
 use temps_core::model::{Commit, DeploymentId, Release, RotatedSecrets};
-use temps_core::releasing::{Comparison, Deploy, GivenSettings, Intent, Prepared, Request, prepare};
+use temps_core::releasing::{Comparison, Deploy, GivenSettings, Harm, Intent, Prepared, Request, prepare};
 use temps_wire::proto::{self, Accepted, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest};
 use tonic::Status;
 
@@ -115,7 +115,7 @@ async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> Api
         }
         let Prepared { command, comparison } =
             prepare(&state, &caller.name, request).map_err(|e| rejection_status(&e))?;
-        if let Some(refusal) = comparison.as_ref().ok().and_then(refusal) {
+        if let Some(refusal) = comparison.as_ref().ok().and_then(|comparison| refusal(&comparison.harms)) {
             return Err(refusal);
         }
         let receipt = context.write(caller, command).await?;
@@ -138,11 +138,11 @@ async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> Api
     ))
 }
 
-fn refusal(comparison: &Comparison) -> Option<Status> {
-    let names: Vec<_> = comparison.refused_harms().map(|harm| harm.name.as_str()).collect();
+pub(crate) fn refusal(harms: &[Harm]) -> Option<Status> {
+    let names: Vec<_> = harms.iter().map(|harm| harm.name.as_str()).collect();
     Some(Status::already_exists(truncate_message(format!(
         "{} To do it on purpose, send \"accept\": {names:?}, or add `--accept {}` in temps 0.18 or later",
-        comparison.refusal()?,
+        Harm::refusal(harms)?,
         names.join(",")
     ))))
 }

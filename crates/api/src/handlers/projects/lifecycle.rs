@@ -2,6 +2,7 @@
 
 use temps_core::command::{Command, Lifecycle, Outcome};
 use temps_core::model::{ClusterState, EventId, EventKind, Grant, Receiver, Role};
+use temps_core::releasing::harms_of_stop;
 use temps_wire::proto::{
     LifecycleChanged, RemoveEnvironmentRequest, RemoveProjectRequest, ResetScaleRequest,
     StartEnvironmentRequest, StopEnvironmentRequest,
@@ -9,6 +10,7 @@ use temps_wire::proto::{
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::deployments::releasing;
 use crate::handlers::volumes::remaining_volumes;
 use crate::limits;
 use crate::result::ApiResult;
@@ -18,8 +20,13 @@ pub(crate) async fn stop(
     caller: Caller,
     request: StopEnvironmentRequest,
 ) -> ApiResult<LifecycleChanged> {
-    let StopEnvironmentRequest { project, environment } = request;
+    let StopEnvironmentRequest { project, environment, accept } = request;
     limits::check_environment(&project, &environment)?;
+    let harms =
+        harms_of_stop(&*context.read_fresh().await?, &project, &environment, &accept.into_iter().collect());
+    if let Some(refusal) = releasing::refusal(&harms) {
+        return Err(refusal);
+    }
     let command = Lifecycle::Stop { project: project.clone(), environment: environment.clone() };
     let receipt = context.propose(&caller, Command::Lifecycle(command)).await?;
     let state = context.ledger.state();

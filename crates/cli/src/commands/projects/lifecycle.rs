@@ -11,6 +11,7 @@ use temps_wire::proto::{
     RemoveProjectRequest, StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
 };
 
+use crate::commands::deployments::AcceptArgs;
 use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -31,6 +32,8 @@ pub struct StopArgs {
     target: Target,
     #[command(flatten)]
     consent: ConfirmArgs,
+    #[command(flatten)]
+    accept: AcceptArgs,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -67,10 +70,10 @@ pub(in crate::commands) async fn stop(console: &mut Console, args: StopArgs) -> 
         "Stop {project} ({environment})? Requests will get 503 until the environment is started again."
     );
     console.screen.confirm(&question, confirm_mode)?;
-    let request = StopEnvironmentRequest { project, environment };
+    let request = StopEnvironmentRequest { project, environment, accept: args.accept.accept };
     let LifecycleChanged { no_change, cancelled, release, .. } =
         console.client()?.send(&request, Api::stop_environment).await?;
-    let StopEnvironmentRequest { project, environment } = request;
+    let StopEnvironmentRequest { project, environment, .. } = request;
     if console.screen.is_json() {
         let value = json!({ "project": project, "environment": environment, "stopped": true, "no_change": no_change, "cancelled": cancelled, "release": release });
         console.screen.print_json(&value)?;

@@ -146,7 +146,7 @@ impl ApplyContext<'_> {
         secrets::check_required_secrets(&spec, (project, environment), &layers, is_build_variable)?;
         let site = Site { state: self.state, environment: existing, spec: &spec };
         secrets::check_derived_variables(site, (project, environment), [&variables, &files])?;
-        validate::check_basic_auth(&spec, &variables, self.format)?;
+        validate::check_basic_auth(&spec, (project, environment), &variables, self.format)?;
         let initial_spec = self.with_create_command(existing, &spec);
         let duplicate = existing.and_then(|existing| {
             let inputs = (&variables, &files);

@@ -48,7 +48,7 @@ impl ApplyContext<'_> {
         }
         self.check_schema(Some(env), &spec)?;
         let (variables, files) = secrets::resolve_values(&spec, &layers);
-        validate::check_basic_auth(&spec, &variables, self.format)?;
+        validate::check_basic_auth(&spec, (&project.name, &env.name), &variables, self.format)?;
         let site = Site { state: self.state, environment: Some(env), spec: &spec };
         secrets::check_derived_variables(site, (&project.name, &env.name), [&variables, &files])?;
         // Store no address digest if the reused image was built with outdated public addresses. The missing

@@ -203,7 +203,7 @@ impl ApplyContext<'_> {
     ) -> Option<()> {
         let (to, copy) = (self.state.releases.get(&original)?, self.state.releases.get(&release)?);
         let (environment, names, settings) =
-            (Some(to.environment), values::changed_names(to, copy), kept::setting_names(to, copy));
+            (Some(to.environment), values::changed_names(to, copy), kept::settings(to, copy));
         if !names.is_empty() {
             self.emit_target_event(
                 deployment,
@@ -212,7 +212,7 @@ impl ApplyContext<'_> {
             );
         }
         if !settings.is_empty() {
-            self.emit_target_event(deployment, environment, TargetEvent::SettingsKept { names: settings });
+            self.emit_target_event(deployment, environment, TargetEvent::SettingsKept { settings });
         }
         Some(())
     }

@@ -65,6 +65,12 @@ fn branch_follows_the_deployment_of_an_interrupted_push() {
     let mut cluster = Cluster::new();
     let first = cluster.succeed(deploy('a', spec_at("1")));
     cluster.write_ok(push(&["heads/main"], "1", Some(first)));
+    let mut uncommitted = spec_at("2");
+    uncommitted.commit.as_mut().unwrap().dirty = true;
+    uncommitted.health.path = "/draft".to_owned();
+    let mut with_changes = cluster.clone();
+    with_changes.succeed(deploy('b', uncommitted));
+    assert!(listing(&with_changes, "").starts_with("heads/main=1"));
     cluster.succeed(deploy('b', spec_at("2")));
     assert_eq!(listing(&cluster, ""), "heads/main=2");
 }

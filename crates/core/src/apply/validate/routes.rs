@@ -38,14 +38,17 @@ pub(super) fn check_route_options(routes: &RouteRules, format: LogFormat) -> Res
 /// Checks that the variable named by `routes.basic_auth` is set to `user:password`.
 pub(in crate::apply) fn check_basic_auth(
     spec: &Spec,
+    (project, environment): (&str, &str),
     variables: &Variables,
     format: LogFormat,
 ) -> Result<(), Rejection> {
     let Some(name) = &spec.routes.options.basic_auth else { return Ok(()) };
+    let environment = if spec.preview.is_some() { crate::model::PREVIEW_ENVIRONMENT } else { environment };
+    let command = format!("temps secrets set {name} {}", crate::text::flags(project, environment));
     if format.refuses_password_hashes() && variables.get(name).is_some_and(|login| is_htpasswd_line(&login.0))
     {
         return Err(invalid(format!(
-            "routes.basic_auth: the variable {name} holds a password hash as in an htpasswd file, so no visitor could log in; set the password itself with `temps env set {name}=USER:PASSWORD`"
+            "routes.basic_auth: the variable {name} holds a password hash as in an htpasswd file, so no visitor could log in; set `USER:PASSWORD` itself with `{command}`"
         )));
     }
     let is_login = |value: &Redacted| value.0.split_once(':').is_some_and(|(user, _)| !user.is_empty());
@@ -53,7 +56,7 @@ pub(in crate::apply) fn check_basic_auth(
         return Ok(());
     }
     Err(invalid(format!(
-        "routes.basic_auth names the variable {name}, which must have a value of the form `user:password`; set it with `temps env set {name}=USER:PASSWORD`"
+        "routes.basic_auth names the variable {name}, which must have a value of the form `user:password`; set it with `{command}`"
     )))
 }
 

@@ -37,9 +37,19 @@ impl Commit {
     /// Whether this commit is known to come before `other`.
     #[must_use]
     pub fn is_older_than(&self, other: &Self) -> bool {
-        let follows = |a: &Self, b: &Self| a.ancestors.iter().any(|prefix| b.hash.starts_with(prefix));
         let is_earlier = self.time.zip(other.time).is_some_and(|(own, other)| own < other);
-        self.hash != other.hash && (follows(other, self) || is_earlier && !follows(self, other))
+        self.hash != other.hash && (other.follows(self) || is_earlier && !self.follows(other))
+    }
+
+    /// Whether this commit is known to continue the history of `other` without it, as after an amendment.
+    pub(crate) fn diverges_from(&self, other: &Self) -> bool {
+        self.hash != other.hash
+            && !self.follows(other)
+            && self.ancestors.iter().any(|ancestor| other.ancestors.contains(ancestor))
+    }
+
+    fn follows(&self, other: &Self) -> bool {
+        self.ancestors.iter().any(|prefix| other.hash.starts_with(prefix))
     }
 
     /// Returns the commit as log formats before 23 store it.

@@ -17,7 +17,7 @@ pub use self::event_type::EventType;
 pub use self::machine::MachineEvent;
 pub use self::migration::{MigrationEvent, UnguardedReason};
 pub use self::properties::{EventProperties, EventSubject};
-pub use self::target::TargetEvent;
+pub use self::target::{KeptSetting, TargetEvent};
 use crate::model::deployments::cause::Cause;
 use crate::model::deployments::deployment::Phase;
 use crate::model::deployments::finding::Finding;

@@ -51,8 +51,7 @@ pub(super) async fn run(
     };
     let (plan, refusal) = match plan {
         Ok(plan) => (plan, None),
-        // Fail the dry run, because a real deployment would fail with this error too. Print the settings
-        // first, because they help to explain the error.
+        // Fail the dry run, because a real deployment would fail with this error too.
         Err(failure) if matches!(failure.code, Code::Usage | Code::Conflict | Code::Other) => {
             (None, Some(failure))
         }
@@ -81,8 +80,8 @@ pub(super) async fn run(
             "# environment: {}\n# {}: {}",
             job.environment, summary.key, summary.description
         ))?;
-        // Without a comparison, the settings are all that can be shown.
-        if args.all_settings || comparison.is_none() {
+        // Without the cluster, the file is all that can be shown. Without a file, the cluster has the settings.
+        if args.all_settings || comparison.is_none() && refusal.is_none() && job.missing_file_path.is_none() {
             let spec = toml::to_string(&view).map_err(Failure::other)?;
             console.screen.print(&format!("\n{}", spec.trim_end()))?;
         }

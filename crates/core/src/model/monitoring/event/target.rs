@@ -56,10 +56,46 @@ pub enum TargetEvent {
     Unblocked {
         subject: String,
     },
-    /// A rollback does not go back in these things, such as "the password".
     SettingsKept {
-        names: Vec<String>,
+        settings: Vec<KeptSetting>,
     },
+}
+
+/// Something that a rollback leaves as it is, although its target had it differently.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeptSetting {
+    Password,
+    NoPassword,
+    Allowlist,
+    NoAllowlist,
+    Private,
+    Public,
+    LinkingProjects,
+    Domains,
+    Path,
+    Backups,
+    Volume(String),
+}
+
+impl KeptSetting {
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let text = match self {
+            Self::Password => "the password",
+            Self::NoPassword => "access without a password",
+            Self::Allowlist => "the allowlist",
+            Self::NoAllowlist => "access from every network",
+            Self::Private => "the application private",
+            Self::Public => "the public address",
+            Self::LinkingProjects => "the projects that may link to it",
+            Self::Domains => "the domains",
+            Self::Path => "the path on its shared domain",
+            Self::Backups => "the backup settings",
+            Self::Volume(name) => return format!("the volume {name}"),
+        };
+        text.to_owned()
+    }
 }
 
 impl TargetEvent {
@@ -94,7 +130,12 @@ impl TargetEvent {
             Self::LinksKept { original, release, names } => {
                 format!("Release {release} is {original} with the current value of {}", names.join(", "))
             }
-            Self::SettingsKept { names } => format!("The rollback keeps {}", names.join(", ")),
+            Self::SettingsKept { settings } => {
+                format!(
+                    "The rollback keeps {}",
+                    Vec::from_iter(settings.iter().map(KeptSetting::describe)).join(", ")
+                )
+            }
             Self::AlreadyLive { release } => format!(
                 "Nothing is replaced: {release} was still live, and only the unfinished deployment is cancelled. To leave {release}, roll back again"
             ),
