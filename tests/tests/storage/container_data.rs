@@ -30,7 +30,13 @@ fn unsaved_image_volume_is_named_kept_and_adopted() -> Result {
     run(&cluster, "status --check")?;
 
     let app = app.set("volumes.srv-state", "/srv/state")?.set("volumes.other", "/srv/other")?;
-    check_contains(&deploy(&cluster, &app)?, &["srv-state starts without the data", "temps volumes adopt"])?;
+    let command = format!("deploy {PROJECT} {} -y", cluster.write_app(&app)?);
+    check_refused(&cluster.cli(), &command, "--accept discard:/srv/empty")?;
+    let output = cluster
+        .cli()
+        .run(&format!("{command} --accept discard:/srv/empty").split(' ').collect::<Vec<_>>())?;
+    check_eq!(output.code, 0, "{output:#?}");
+    check_contains(&output.stderr, &["srv-state starts without the data", "temps volumes adopt"])?;
     let copies = await_kept(&cluster, 2)?;
     check!(copies.iter().all(|kept| kept["path"] == "/srv/state"), "{copies:?}");
     await_status(&cluster, "choose one of the 2 copies")?;
