@@ -212,7 +212,7 @@ fn git_remote_serves_ci_clones_and_repeated_pushes() -> Result {
         let steps = [
             (&*format!("version v2; {}", from_ci("temps://again")), "v2"),
             // The node got v2 from a shallow clone, so it must not claim to have v2's parent.
-            ("git push --force temps main~1:main", "v1"),
+            ("git push --force -o accept=older-commit temps main~1:main", "v1"),
             (&*format!("version v3; {}", from_ci(&url)), "v3"),
             ("version v4; git push temps main", "v4"),
             (&*format!("empty between; version v5; {}", from_ci(&url)), "v5"),
