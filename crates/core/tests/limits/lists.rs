@@ -48,6 +48,7 @@ pub(crate) const LISTS: &[List] = &[
     ("deploy.spec.routes.options.allow", 10_000, |n| {
         (0..n).map(|n| format!("fd00::{:x}:{:x}", n >> 8, n & 255)).collect()
     }),
+    ("deploy.spec.commit.ancestors", 16, |n| (0..n).map(|n| format!("{n:012x}")).collect()),
     ("deploy.spec.variables", 2_000, |n| map(n, "V#", "v".repeat(200))),
     ("deploy.spec.derived_variables", 200, |n| map(n, "D#", "${TEMPS_URL}")),
     ("deploy.spec.secrets", 2_000, |n| list(n, "S#")),
@@ -118,6 +119,8 @@ fn smallest_request(path: &str) -> Value {
     spec["routes"]["options"] =
         json!({ "redirect_from": [], "allow": [], "strip_prefix": false, "affinity": false });
     spec["network"] = json!({ "links": {}, "allow": [] });
+    spec["commit"] =
+        json!({ "hash": "a".repeat(40), "subject": "Begin", "author": "Ann", "reference": "main" });
     let command = path.split('.').next().unwrap();
     let mut fields = match command {
         "deploy" => {
