@@ -172,6 +172,22 @@ pub(super) struct AcceptArgs {
     pub(super) accept: Vec<String>,
 }
 
+// The flags of `temps restart` and `temps deployments redeploy`.
+#[derive(Clone, Debug, clap::Args)]
+struct RepeatArgs {
+    /// Build again with current base images and no cache. For a prebuilt image, pull its tag again
+    #[arg(long)]
+    rebuild: bool,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+    #[command(flatten)]
+    waiting: WaitArgs,
+    #[command(flatten)]
+    no_rollback: NoRollbackArgs,
+    #[command(flatten)]
+    accept: AcceptArgs,
+}
+
 pub(super) const EXIT_CODES_HELP: &str = "Exit codes:\n  0    live\n  3    failed or cancelled; the previous release is live\n  \
     4    failed and not rolled back, or paused\n  5    timed out; the deployment continues\n  6    refused, or another deployment is in progress or has superseded this one\n  \
     7    not logged in or permission denied\n  8    no node reachable, or no quorum\n  130  interrupted; the deployment continues";

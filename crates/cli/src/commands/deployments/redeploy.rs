@@ -7,10 +7,9 @@ use temps_wire::client::Api;
 use temps_wire::proto::{Deployment, RedeployRequest};
 
 use super::super::{Console, parse_deployment_number, versions};
-use super::{AcceptArgs, NoRollbackArgs, WaitArgs, report_or_wait};
+use super::{RepeatArgs, report_or_wait};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -24,31 +23,22 @@ pub struct RedeployArgs {
     /// The deployment number
     #[arg(value_name = "ID", value_parser = parse_deployment_number)]
     number: u64,
-    /// Build again with current base images and no cache. For a prebuilt image, pull its tag again
-    #[arg(long)]
-    rebuild: bool,
     #[command(flatten)]
-    consent: ConfirmArgs,
-    #[command(flatten)]
-    waiting: WaitArgs,
-    #[command(flatten)]
-    no_rollback: NoRollbackArgs,
-    #[command(flatten)]
-    accept: AcceptArgs,
+    repeat: RepeatArgs,
 }
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
-    let (deployment, rebuild) = (args.number, args.rebuild);
+    let (deployment, rebuild) = (args.number, args.repeat.rebuild);
     if rebuild {
         versions::require(console, FORMAT_0_17, "--rebuild").await?;
     }
-    let no_rollback = args.no_rollback.checked(console).await?;
-    let confirm_mode = console.settings.confirm_mode(args.consent);
+    let no_rollback = args.repeat.no_rollback.checked(console).await?;
+    let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
     let client = console.client()?;
     let Deployment { project, environment, .. } =
         get_deployment(&client, deployment).await?.deployment.unwrap_or_default();
     let mut request =
-        RedeployRequest { deployment, rebuild, no_rollback, accept: args.accept.accept, seen: None };
+        RedeployRequest { deployment, rebuild, no_rollback, accept: args.repeat.accept.accept, seen: None };
     let review = Review::show(
         &mut console.screen,
         client.send(&request, Api::compare_redeploy).await,
@@ -62,5 +52,5 @@ pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Cod
     if rebuild && accepted.no_change {
         console.screen.note("The tag still names the same image.");
     }
-    report_or_wait(console, &accepted, (&project, &environment), args.waiting).await
+    report_or_wait(console, &accepted, (&project, &environment), args.repeat.waiting).await
 }

@@ -7,10 +7,10 @@ use temps_wire::proto::{
     Accepted, GetSettingsRequest, ListDeploymentsRequest, RedeployRequest, RestartRequest,
 };
 
-use super::{AcceptArgs, NoRollbackArgs, WaitArgs, report_or_wait};
+use super::{RepeatArgs, report_or_wait};
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::Target;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -22,23 +22,14 @@ use crate::settings::{ConfirmArgs, Target};
 pub struct RestartArgs {
     #[command(flatten)]
     target: Target,
-    /// Build again with current base images and no cache. For a prebuilt image, pull its tag again
-    #[arg(long)]
-    rebuild: bool,
     #[command(flatten)]
-    consent: ConfirmArgs,
-    #[command(flatten)]
-    waiting: WaitArgs,
-    #[command(flatten)]
-    no_rollback: NoRollbackArgs,
-    #[command(flatten)]
-    accept: AcceptArgs,
+    repeat: RepeatArgs,
 }
 
 pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
-    let confirm_mode = console.settings.confirm_mode(args.consent);
-    let no_rollback = args.no_rollback.checked(console).await?;
+    let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
+    let no_rollback = args.repeat.no_rollback.checked(console).await?;
     let client = console.client()?;
     let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
     let live = client.send(&request, Api::get_settings).await?.deployment;
@@ -64,9 +55,9 @@ pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArg
     let request = RestartRequest {
         project,
         environment,
-        rebuild: args.rebuild,
+        rebuild: args.repeat.rebuild,
         no_rollback,
-        accept: args.accept.accept,
+        accept: args.repeat.accept.accept,
     };
     let review =
         Review::show(&mut console.screen, client.send(&request, Api::compare_restart).await, AcceptBy::Flag)?;
@@ -74,7 +65,7 @@ pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArg
     console.screen.confirm(&question, confirm_mode)?;
     let accepted = send(&client, &request, deployment).await?;
     review.finish(&mut console.screen, &accepted);
-    report_or_wait(console, &accepted, (&request.project, &request.environment), args.waiting).await
+    report_or_wait(console, &accepted, (&request.project, &request.environment), args.repeat.waiting).await
 }
 
 /// Sends the request. A node of version 0.17 lacks the operation, and is asked to repeat `deployment` instead.
