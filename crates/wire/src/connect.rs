@@ -20,6 +20,12 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::Service;
 
+/// Flow-control window of one stream. It bounds the memory that an unread stream holds.
+pub(crate) const STREAM_WINDOW: u32 = 4 * 1024 * 1024;
+/// Flow-control window of a connection that unrelated streams share. It is as large as HTTP/2 allows, so that
+/// unread streams do not block the others.
+pub(crate) const SHARED_CONNECTION_WINDOW: u32 = i32::MAX as u32;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DialError {
     #[error("timed out connecting to {address}")]
@@ -91,8 +97,8 @@ impl Dialer {
             .http2_keep_alive_interval(keep_alive)
             .keep_alive_timeout(keep_alive)
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(4 * 1024 * 1024)
-            .initial_connection_window_size(16 * 1024 * 1024)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(SHARED_CONNECTION_WINDOW)
             .connect_with_connector_lazy(self)
     }
 

@@ -28,6 +28,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 enum TrafficClass {
     Control,
     Bulk,
+    Followed,
     Volumes,
 }
 
@@ -77,6 +78,14 @@ impl Peers {
     #[must_use]
     pub fn bulk_client(&self, node: NodeId, address: &str) -> PeerClient<Channel> {
         self.client_for(TrafficClass::Bulk, node, address)
+    }
+
+    /// Like [`Peers::client`], but over a separate connection for streams that a user keeps open and reads at
+    /// any pace, such as followed logs. A connection carries a limited number of streams, and these must not
+    /// take the place of an artifact's.
+    #[must_use]
+    pub fn follow_client(&self, node: NodeId, address: &str) -> PeerClient<Channel> {
+        self.client_for(TrafficClass::Followed, node, address)
     }
 
     /// Returns a client for the replicated log's RPCs. Set `bulk` for large transfers such as snapshots.

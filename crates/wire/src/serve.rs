@@ -34,6 +34,7 @@ use tower::Service;
 use tracing::{debug, warn};
 
 use crate::codes::ErrorCode;
+use crate::connect::{SHARED_CONNECTION_WINDOW, STREAM_WINDOW};
 
 pub use budget::ConnectionBudget;
 use budget::MeteredStream;
@@ -139,6 +140,8 @@ const MAX_ANONYMOUS_CONNECTIONS: usize = 256;
 const MAX_CLIENT_CONNECTIONS: usize = 4_096;
 /// Maximum number of concurrent requests per connection.
 const MAX_STREAMS: u32 = 1_024;
+/// Flow-control window of a connection that is not from a node. All its streams belong to one client.
+const CLIENT_CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
 /// Keep-alive interval. A connection that is silent for two intervals is closed.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for receiving HTTP/1.1 request headers, including the idle time before the request. The timeout is
@@ -253,6 +256,8 @@ async fn serve_connection(
     mut shutdown_rx: watch::Receiver<bool>,
 ) {
     let shutdown_signal = ShutdownSignal(shutdown_rx.clone());
+    let connection_window =
+        if peer.0.is_some() { SHARED_CONNECTION_WINDOW } else { CLIENT_CONNECTION_WINDOW };
     let service_budget = Arc::clone(budget);
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         let budget = Arc::clone(&service_budget);
@@ -317,8 +322,8 @@ async fn serve_connection(
         // The socket has its own buffer.
         .max_send_buf_size(64 * 1024)
         .max_header_list_size(32 * 1024)
-        .initial_stream_window_size(4 * 1024 * 1024)
-        .initial_connection_window_size(16 * 1024 * 1024);
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(connection_window);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(tls), service));
     let closing = async {
         tokio::select! {
