@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use bollard::models::{NetworkCreateRequest, VolumeCreateRequest};
 use bollard::query_parameters::{
-    BuildImageOptionsBuilder, InspectContainerOptionsBuilder, InspectNetworkOptionsBuilder,
-    ListImagesOptionsBuilder, ListVolumesOptionsBuilder, PushImageOptionsBuilder,
-    RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder, StopContainerOptionsBuilder,
-    TagImageOptionsBuilder,
+    BuildImageOptionsBuilder, InspectContainerOptionsBuilder, InspectImageOptions,
+    InspectNetworkOptionsBuilder, ListImagesOptionsBuilder, ListVolumesOptionsBuilder,
+    PushImageOptionsBuilder, RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder,
+    StopContainerOptionsBuilder, TagImageOptionsBuilder,
 };
 use bollard::{ClientVersion, Docker};
 use bytes::Bytes;
@@ -62,12 +62,12 @@ impl Engine {
     /// Stops a container like `docker stop`.
     pub fn stop_container(&self, container: &str) -> Result {
         let options = StopContainerOptionsBuilder::new().t(1).build();
-        self.call("stop", async |docker| docker.stop_container(container, Some(options)).await)
+        self.call("stop", async |docker| docker.stop_container(container, Some(options)).await.map(drop))
     }
 
     /// Starts an existing container.
     pub fn start_container(&self, container: &str) -> Result {
-        self.call("start", async |docker| docker.start_container(container, None).await)
+        self.call("start", async |docker| docker.start_container(container, None).await.map(drop))
     }
 
     /// Returns the engine's description of a container, with the API's field names.
@@ -120,10 +120,12 @@ impl Engine {
 
     /// Returns the id of an image, or `None` if the engine does not have it.
     pub fn image_id(&self, name: &str) -> Result<Option<String>> {
-        self.call("image", async |docker| match docker.inspect_image(name).await {
-            Ok(image) => Ok(image.id),
-            Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
-            Err(error) => Err(error),
+        self.call("image", async |docker| {
+            match docker.inspect_image(name, None::<InspectImageOptions>).await {
+                Ok(image) => Ok(image.id),
+                Err(bollard::errors::Error::DockerResponseServerError { status_code: 404, .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
         })
     }
 
@@ -149,7 +151,10 @@ impl Engine {
     /// Returns the engine's description of an image and its history.
     pub fn describe_image(&self, image: &str) -> Result<Value> {
         let details = self.call("image", async |docker| {
-            Ok((docker.inspect_image(image).await?, docker.image_history(image).await?))
+            Ok((
+                docker.inspect_image(image, None::<InspectImageOptions>).await?,
+                docker.image_history(image).await?,
+            ))
         })?;
         Ok(serde_json::json!({ "image": details.0, "history": details.1 }))
     }

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bollard::errors::Error;
+use bollard::query_parameters::ExportImageOptions;
 use bollard::{BollardRequest, Docker};
 use hyper::body::Incoming;
 use hyper::header::{HOST, HeaderValue};
@@ -47,7 +48,9 @@ impl ImageManager {
             default.timeout().as_secs(),
             &default.client_version(),
         );
-        let archive = client.map_err(|error| classify_error(&self.engine, error))?.export_image(id);
+        let archive = client
+            .map_err(|error| classify_error(&self.engine, error))?
+            .export_image(id, None::<ExportImageOptions>);
         let read = move |reader| read_archive(reader, &blobs, &skipped_sizes);
         let result = with_watchdog(&self.engine, stream::consume(archive, read));
         result.await?.map_err(|error| classify_error(&self.engine, error))

@@ -3,7 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bollard::models::{ImageInspect, ImageSummary};
-use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions, TagImageOptions};
+use bollard::query_parameters::{
+    InspectImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
+};
 
 use super::ImageManager;
 use super::watchdog::{classify_error, short_timeout_client};
@@ -39,7 +41,9 @@ fn is_cluster_repository(repository: &str) -> bool {
 impl ImageManager {
     /// Inspects an image. Returns `None` if the engine does not have it.
     pub(super) async fn inspect(&self, name: &str) -> Result<Option<ImageInspect>, EngineError> {
-        match self.map_engine_error(short_timeout_client(&self.engine).await?.inspect_image(name).await) {
+        match self.map_engine_error(
+            short_timeout_client(&self.engine).await?.inspect_image(name, None::<InspectImageOptions>).await,
+        ) {
             Ok(image) => Ok(Some(image)),
             Err(EngineError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),

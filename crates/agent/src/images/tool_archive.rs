@@ -3,7 +3,7 @@
 
 use std::io;
 
-use bollard::query_parameters::ImportImageOptions;
+use bollard::query_parameters::{ExportImageOptions, ImportImageOptions};
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,10 @@ impl ImageManager {
         let layers = archive::inspected_layers(&details);
         let image = ToolImage { reference: reference.to_owned(), id: details.id.unwrap_or_default(), layers };
         let docker = long_timeout_client(&self.engine).await?;
-        Ok((image, Box::pin(docker.export_image(reference).map_err(io::Error::other))))
+        Ok((
+            image,
+            Box::pin(docker.export_image(reference, None::<ExportImageOptions>).map_err(io::Error::other)),
+        ))
     }
 
     /// # Errors

@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bollard::Docker;
 use bollard::query_parameters::{
-    CreateImageOptionsBuilder, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
+    CreateImageOptionsBuilder, InspectImageOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder,
     ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder, RemoveVolumeOptions,
 };
 use futures_util::TryStreamExt;
@@ -48,7 +48,7 @@ impl ImageSource for LocalImages {
         let ArtifactKind::Image { id, .. } = &artifact.kind else {
             return Err(StartError::Refused("not an image".to_owned()));
         };
-        let inspect_result = self.0.inspect_image(id).await;
+        let inspect_result = self.0.inspect_image(id, None::<InspectImageOptions>).await;
         inspect_result.map(|_| id.clone()).map_err(|error| StartError::Unavailable(error.to_string()))
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bollard::query_parameters::InspectImageOptions;
 use futures_util::StreamExt;
 use temps_agent::build::{Build, BuildError};
 use temps_agent::logs::Until;
@@ -26,7 +27,11 @@ async fn builds_image_from_directory() {
     let image = fixture.build(42, &[("Dockerfile", dockerfile.as_bytes())]).await.expect("built");
     assert!(matches!(image.kind, ArtifactKind::Image { total_bytes, .. } if total_bytes > 0), "{image:?}");
     assert!(fixture.store.has(&image.digest));
-    let details = fixture.docker.inspect_image(image_id(&image)).await.expect("the image exists");
+    let details = fixture
+        .docker
+        .inspect_image(image_id(&image), None::<InspectImageOptions>)
+        .await
+        .expect("the image exists");
     let labels = details.config.and_then(|config| config.labels).expect("labels");
     for (label, value) in
         [("cluster", &*fixture.cluster), ("project", "shop"), ("release", "r3"), ("node", "n1")]

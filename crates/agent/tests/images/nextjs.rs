@@ -1,5 +1,6 @@
 //! The Next.js Server Actions key and deployment ID that are passed to builds.
 
+use bollard::query_parameters::InspectImageOptions;
 use temps_agent::build::Build;
 use temps_core::model::{DeploymentId, Redacted};
 
@@ -18,7 +19,12 @@ async fn deployment_id_derives_from_source_unless_user_sets_it() {
             fixture.build_task(&[("Dockerfile", dockerfile.as_bytes()), ("a", source.as_bytes())]).await;
         task.secrets.extend(variable.map(|id| ("NEXT_DEPLOYMENT_ID".to_owned(), Redacted(id.to_owned()))));
         let image = fixture.builder.build(DeploymentId(1), &task, &drop).await.expect("built with the key");
-        let config = fixture.docker.inspect_image(image_id(&image)).await.expect("the image exists").config;
+        let config = fixture
+            .docker
+            .inspect_image(image_id(&image), None::<InspectImageOptions>)
+            .await
+            .expect("the image exists")
+            .config;
         let variables = config.and_then(|config| config.env).expect("variables");
         variables.iter().find_map(|pair| pair.strip_prefix("ID=")).expect("the variable is set").to_owned()
     };

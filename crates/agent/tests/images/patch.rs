@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use bollard::models::ContainerCreateBody;
+use bollard::query_parameters::InspectImageOptions;
 use futures_util::TryStreamExt;
 use sha2::{Digest, Sha256};
 use temps_core::model::{Artifact, NodeId};
@@ -73,7 +74,12 @@ impl Versions<'_> {
         }
         assert_eq!(list_files(self.runner, &name).await, expected, "after `{change}`");
         self.runner.docker.image_history(&name).await.expect("the history fits the layers");
-        let details = self.runner.docker.inspect_image(&name).await.expect("the image exists");
+        let details = self
+            .runner
+            .docker
+            .inspect_image(&name, None::<InspectImageOptions>)
+            .await
+            .expect("the image exists");
         assert_eq!(details.config.and_then(|config| config.cmd), Some(vec!["/tool".to_owned()]));
         let patch_count = details.root_fs.and_then(|root| root.layers).expect("layers").len() - 4;
         if patch_count > 0 {

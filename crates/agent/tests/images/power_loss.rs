@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use bollard::query_parameters::InspectImageOptions;
 use temps_agent::runtime::docker::ImageSource;
 use temps_core::model::Artifact;
 
@@ -36,7 +37,11 @@ async fn import(fixture: &Fixture, page: &str) -> Artifact {
 
 /// Returns the engine's directory with the files of an image's top layer, if this process can change it.
 async fn top_layer(fixture: &Fixture, image: &Artifact) -> Option<PathBuf> {
-    let details = fixture.docker.inspect_image(image_id(image)).await.expect("the engine can read the image");
+    let details = fixture
+        .docker
+        .inspect_image(image_id(image), None::<InspectImageOptions>)
+        .await
+        .expect("the engine can read the image");
     Some(PathBuf::from(details.graph_driver?.data.get("UpperDir")?)).filter(|dir| dir.is_dir())
 }
 
@@ -52,7 +57,7 @@ async fn image_with_empty_files_is_imported_again() {
     for file in ["page", "../link", "../lower"] {
         fs::write(layer.join(file), "").expect("emptied");
     }
-    assert!(fixture.docker.inspect_image(image_id(&image)).await.is_err());
+    assert!(fixture.docker.inspect_image(image_id(&image), None::<InspectImageOptions>).await.is_err());
     fixture.images.ensure(&image).await.expect("repaired");
     assert_eq!(page().await.expect("read"), "hello");
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bollard::Docker;
-use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions};
+use bollard::query_parameters::{InspectImageOptions, ListImagesOptions, RemoveImageOptions};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use temps_agent::build::{Build, BuildError};
@@ -207,7 +207,7 @@ impl Fixture {
     }
 
     pub(crate) async fn has_image(&self, name: &str) -> bool {
-        self.docker.inspect_image(name).await.is_ok()
+        self.docker.inspect_image(name, None::<InspectImageOptions>).await.is_ok()
     }
 
     /// Force-removes an image from the engine.

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bollard::query_parameters::TagImageOptions;
+use bollard::query_parameters::{InspectImageOptions, TagImageOptions};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -154,7 +154,8 @@ async fn check_shared_layer_is_not_moved_again(builder: &Fixture, runner: &Fixtu
         assert!(log.contains(expected_log) && !log.contains("whole image"), "{log}");
         let tag = builder.images.tag_for(&image.digest);
         wait_until("the temporary name to be removed", || async {
-            let names = builder.docker.inspect_image(&tag).await.expect("tagged");
+            let names =
+                builder.docker.inspect_image(&tag, None::<InspectImageOptions>).await.expect("tagged");
             let mut names = [names.repo_tags, names.repo_digests].into_iter().flatten().flatten();
             !names.any(|name| name.contains("127.0.0.1"))
         })
@@ -308,7 +309,11 @@ async fn an_image_travels_between_engines_of_two_kinds_subprocess() {
         local_node.store.fetch(&image, &[NodeId(3)], &peers).await.expect("fetched");
         let name = local_node.images.ensure(&image).await.expect("loaded");
         assert_eq!(local_node.images.ensure(&image).await.expect("already loaded"), name);
-        let details = local_node.docker.inspect_image(&name).await.expect("the image exists");
+        let details = local_node
+            .docker
+            .inspect_image(&name, None::<InspectImageOptions>)
+            .await
+            .expect("the image exists");
         assert_eq!(details.config.and_then(|config| config.cmd), Some(vec!["/one".to_owned()]));
         // Exporting the image again yields the same image and stores no additional layers.
         let size_before = dir_size(&local_node.artifacts_dir());

@@ -2,22 +2,18 @@
 //! which may lack fields and endpoints that this client uses.
 
 use bollard::errors::Error;
-use bollard::{API_DEFAULT_VERSION, BollardRequest, ClientVersion, Docker};
-use hyper::Uri;
+use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker};
 
 /// Returns a client that sends the negotiated version with every request. That version is the one closest to
 /// bollard's own among those that the engine supports.
 pub(super) async fn connect(socket: &str, timeout_secs: u64) -> Result<Docker, Error> {
-    let engine = Docker::connect_with_unix(socket, timeout_secs, API_DEFAULT_VERSION)?.version().await?;
+    // This client sends no version, so every engine responds to it.
+    let engine = Docker::connect_with_host(&format!("unix://{socket}"))?.version().await?;
     let newest = engine.api_version.as_deref().and_then(parse).ok_or(Error::APIVersionParseError {})?;
     let oldest = engine.min_api_version.as_deref().and_then(parse).unwrap_or_default();
     let preferred = (API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
     let (major_version, minor_version) = preferred.max(oldest).min(newest);
-    let docker =
-        Docker::connect_with_unix(socket, timeout_secs, &ClientVersion { major_version, minor_version })?;
-    let prefix = path_prefix(&docker);
-    // Bollard 0.21 drops the version when it builds a URL.
-    Ok(docker.with_request_modifier(move |request| add_prefix(&prefix, request)))
+    Docker::connect_with_unix(socket, timeout_secs, &ClientVersion { major_version, minor_version })
 }
 
 pub(super) fn path_prefix(docker: &Docker) -> String {
@@ -27,16 +23,6 @@ pub(super) fn path_prefix(docker: &Docker) -> String {
 fn parse(version: &str) -> Option<(usize, usize)> {
     let (major, minor) = version.split_once('.')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
-}
-
-fn add_prefix(prefix: &str, mut request: BollardRequest) -> BollardRequest {
-    let mut parts = request.uri().clone().into_parts();
-    parts.path_and_query =
-        request.uri().path_and_query().and_then(|path| format!("{prefix}{path}").parse().ok());
-    if let Ok(uri) = Uri::from_parts(parts) {
-        *request.uri_mut() = uri;
-    }
-    request
 }
 
 #[cfg(test)]

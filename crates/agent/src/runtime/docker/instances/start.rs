@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bollard::models::ImageConfig;
-use bollard::query_parameters::CreateContainerOptionsBuilder;
+use bollard::query_parameters::{CreateContainerOptionsBuilder, InspectImageOptions};
 use temps_core::model::ArtifactKind;
 use temps_core::text::docker::DockerMessage;
 
@@ -148,7 +148,7 @@ async fn create_and_start(
         .engine
         .call(SLOW_TIMEOUT, |docker| async move { docker.start_container(container_id, None).await });
     match start_request.await {
-        Ok(()) => {}
+        Ok(_) => {}
         Err(error) => return retry_if_transient(error),
     }
     match Container::find(&runtime.engine, &runtime.owner, &id, QUICK_TIMEOUT).await? {
@@ -172,8 +172,12 @@ fn retry_if_transient(error: EngineError) -> Result<AttemptOutcome, StartError> 
 }
 
 pub(super) async fn image_config(runtime: &DockerRuntime, image: &str) -> Result<ImageConfig, StartError> {
-    let result =
-        runtime.engine.call(QUICK_TIMEOUT, |docker| async move { docker.inspect_image(image).await }).await;
+    let result = runtime
+        .engine
+        .call(QUICK_TIMEOUT, |docker| async move {
+            docker.inspect_image(image, None::<InspectImageOptions>).await
+        })
+        .await;
     match result {
         Ok(info) => Ok(info.config.unwrap_or_default()),
         Err(EngineError::NotFound(reason)) => {

@@ -147,6 +147,7 @@ pub(super) async fn start_holder(
     engine
         .call(SLOW_TIMEOUT, |docker| async move { docker.start_container(container_name, None).await })
         .await
+        .map(drop)
 }
 
 /// Waits until the edge has received the sockets for a host name.
