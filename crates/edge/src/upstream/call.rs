@@ -1,4 +1,12 @@
 //! A client request prepared for sending, and possibly resending, to an instance or a peer edge.
+//!
+//! Both HTTP paths send every request as a [`Call`], and follow one rule: **a request that may change
+//! something is sent again only if its first copy provably cannot run.** That is the case if no byte was
+//! written, if the receiver refused the HTTP/2 stream, or if a peer edge replied that it has no instance.
+//!
+//! A timeout, a closed connection or an exited instance proves nothing. The first copy may still wait in a
+//! socket, a thread or a database, and run after the client's next write. An idempotent method such as DELETE
+//! would then undo that write, so only methods that change nothing are replayed or hedged.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -39,7 +47,7 @@ pub(crate) struct Call {
     pub(crate) upload: Option<Rc<Upload>>,
     /// The client's connection, if it requested a protocol upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
-    /// Whether the request is idempotent and has no body, so that it is safe to resend.
+    /// Whether the request changes nothing and has no body, so that two copies of it may run.
     pub(crate) is_replayable: bool,
     was_replayed: Cell<bool>,
     /// Number of failed attempts.
@@ -72,12 +80,8 @@ impl Call {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(exact_length));
         }
         let upload = Upload::new(incoming, options.expects_continue);
-        let is_idempotent = matches!(
-            method,
-            Method::GET | Method::HEAD | Method::OPTIONS | Method::PUT | Method::DELETE | Method::TRACE
-        );
         Self {
-            is_replayable: is_idempotent && upload.is_none(),
+            is_replayable: method.is_safe() && upload.is_none(),
             was_replayed: Cell::new(false),
             retries: Cell::new(0),
             is_logged: false,

@@ -18,6 +18,7 @@ use hyper::client::conn::http2;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::pki_types::ServerName;
+use socket2::SockRef;
 use temps_identity::cert_subject;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -262,7 +263,11 @@ impl PeerLink {
             ));
         }
         self.connect_attempts.set(attempts_before + 1);
-        let (stream, last_read) = ReadTracker::wrap(self.connect(&self.tls.connector).await?);
+        let stream = self.connect(&self.tls.connector).await?;
+        // Discard undelivered data on close. The kernel would otherwise keep retransmitting it, and a request
+        // could reach the peer long after its client got an error.
+        SockRef::from(stream.get_ref().0.tcp()).set_linger(Some(Duration::ZERO))?;
+        let (stream, last_read) = ReadTracker::wrap(stream);
         let (sender, connection) = http2::Builder::new(LocalExecutor)
             .timer(TokioTimer::new())
             .initial_stream_window_size(256 * 1024)
@@ -350,9 +355,9 @@ pub(crate) fn is_refused(error: &hyper::Error) -> bool {
     let mut source = std::error::Error::source(error);
     while let Some(cause) = source {
         if let Some(error) = cause.downcast_ref::<h2::Error>() {
-            let reason = error.reason();
-            return reason == Some(h2::Reason::REFUSED_STREAM)
-                || (error.is_go_away() && error.is_remote() && reason == Some(h2::Reason::NO_ERROR));
+            // A stream fails with the server's GOAWAY only if its ID is above the last processed one.
+            let refusal = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+            return error.is_remote() && error.reason() == Some(refusal);
         }
         source = cause.source();
     }

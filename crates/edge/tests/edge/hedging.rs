@@ -16,13 +16,13 @@ use crate::support::{
 const HEALTH_PATH: &str = "/.well-known/temps/health";
 
 /// A TCP relay in front of a peer. The relay can stop forwarding bytes without closing its connections.
-struct Relay {
+pub(crate) struct Relay {
     address: SocketAddr,
-    is_connected: watch::Sender<bool>,
+    pub(crate) is_connected: watch::Sender<bool>,
 }
 
 impl Relay {
-    async fn start(peer: SocketAddr) -> Self {
+    pub(crate) async fn start(peer: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let relay = Self { address: listener.local_addr().unwrap(), is_connected: watch::Sender::new(true) };
         let is_connected = relay.is_connected.subscribe();
@@ -46,14 +46,14 @@ impl Relay {
         relay
     }
 
-    fn intercept_node_2(&self, mut table: Table) -> Table {
+    pub(crate) fn intercept_node_2(&self, mut table: Table) -> Table {
         table.peers.get_mut(&NodeId(2)).unwrap().address = self.address.to_string();
         table
     }
 }
 
 /// Starts an application that holds each request until the returned flag is set, then responds with its name.
-async fn gated_app(name: &'static str) -> (App, watch::Sender<bool>) {
+pub(crate) async fn gated_app(name: &'static str) -> (App, watch::Sender<bool>) {
     let gate = watch::Sender::new(false);
     let gate_rx = gate.subscribe();
     let app = App::with_script(name, move |mut conn| {
@@ -70,7 +70,7 @@ async fn gated_app(name: &'static str) -> (App, watch::Sender<bool>) {
     (app.await, gate)
 }
 
-async fn start_two_edges() -> (Edge, Edge) {
+pub(crate) async fn start_two_edges() -> (Edge, Edge) {
     let authority = Authority::new();
     (EdgeBuilder::node(1).start(&authority).await, EdgeBuilder::node(2).start(&authority).await)
 }
@@ -170,7 +170,7 @@ async fn hedged_get_to_hung_instance_returns_first_response() {
     }
 }
 
-async fn bypass_node_1([edge1, edge2]: [&Edge; 2], hung_app: &App, other_app: &App) {
+pub(crate) async fn bypass_node_1([edge1, edge2]: [&Edge; 2], hung_app: &App, other_app: &App) {
     let mut draining_target = target(1, 1, hung_app);
     draining_target.draining = true;
     for (edge, local_target, peer) in

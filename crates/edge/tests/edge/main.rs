@@ -100,3 +100,5 @@ mod truncation;
 mod unread_body;
 #[cfg(test)]
 mod webhooks;
+#[cfg(test)]
+mod write_order;

@@ -1,5 +1,5 @@
-//! Request hedging: a retryable request that is stuck at an unresponsive peer or a hung instance is also sent
-//! elsewhere. The first response wins.
+//! Request hedging: a [replayable](crate::upstream::call) request that is stuck at an unresponsive peer or a
+//! hung instance is also sent elsewhere. The first response wins.
 //!
 //! The first attempt stays open, because the peer or instance may only be slow. A request that may have
 //! caused its instance to hang is never hedged. Hedging of all other requests is limited by a
