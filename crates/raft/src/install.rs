@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::Snapshot as RaftSnapshot;
-use openraft::raft::SnapshotResponse;
 use sha2::{Digest, Sha256};
 use tokio::sync::Mutex;
 
 use crate::message::{ChunkResponse, MessageError, SnapshotChunk};
 use crate::snapshot::{SnapshotPayload, decode_state};
-use crate::types::{Raft, SnapshotMeta, TypeConfig};
+use crate::types::{Raft, SnapshotMeta};
 
 const MAX_SNAPSHOT_BYTES: u64 = 1024 * 1024 * 1024;
 
@@ -52,7 +51,7 @@ impl SnapshotInstaller {
     }
 
     /// Validates and installs a snapshot. Without the validation, openraft would panic on a snapshot that is
-    /// inconsistent with the sender's vote.
+    /// inconsistent with the sender's vote or with committed entries.
     async fn install(&self, chunk: SnapshotChunk, data: Bytes) -> Result<ChunkResponse, MessageError> {
         let SnapshotChunk { vote, meta, .. } = chunk;
         let matches_vote =
@@ -62,9 +61,7 @@ impl SnapshotInstaller {
                 "the snapshot is inconsistent with the sender's vote".to_owned(),
             ));
         }
-        if let Some(response) = self.response_if_committed(&meta).await? {
-            return Ok(response);
-        }
+        self.check_against_committed(&meta).await?;
         // Decoding is slow, so run it on a blocking thread to avoid delaying heartbeats.
         let task_meta = meta.clone();
         let bytes = data.clone();
@@ -79,29 +76,14 @@ impl SnapshotInstaller {
         }
     }
 
-    /// Compares a snapshot with the local commit index. Returns `Some` if this node has already committed all
-    /// of the snapshot's entries. Fails if the snapshot contradicts committed entries.
-    async fn response_if_committed(
-        &self,
-        meta: &SnapshotMeta,
-    ) -> Result<Option<ChunkResponse>, MessageError> {
-        let snapshot_log_id = meta.last_log_id;
-        let raft_state = self
-            .raft
-            .with_raft_state(move |state| {
-                let committed_id = state.local_committed().copied();
-                (committed_id, *state.vote_ref())
-            })
-            .await
-            .map_err(|fatal| MessageError::Unavailable(fatal.to_string()))?;
-        let (committed_id, vote) = raft_state;
-        if snapshot_log_id <= committed_id {
-            return Ok(Some(ChunkResponse::Installed(SnapshotResponse::<TypeConfig>::new(vote))));
-        }
-        if snapshot_log_id.map(|id| id.index) <= committed_id.map(|id| id.index) {
+    async fn check_against_committed(&self, meta: &SnapshotMeta) -> Result<(), MessageError> {
+        let committed = self.raft.with_raft_state(|state| state.local_committed().copied()).await;
+        let committed = committed.map_err(|fatal| MessageError::Unavailable(fatal.to_string()))?;
+        let last = meta.last_log_id;
+        if last > committed && last.map(|id| id.index) <= committed.map(|id| id.index) {
             return Err(MessageError::Malformed("the snapshot contradicts committed entries".to_owned()));
         }
-        Ok(None)
+        Ok(())
     }
 }
 

@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use openraft::raft::{AppendError, AppendResult, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use temps_core::model::{Index, Millis};
 use temps_wire::codec;
 
-use crate::types::{SnapshotMeta, TypeConfig, Vote};
+use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 
 /// The message format version that this build writes. Newer versions cannot be read.
 const FORMAT: u8 = 1;
@@ -64,6 +65,51 @@ impl<T: Serialize> Envelope<T> {
 
     pub(crate) fn encode(&self) -> Bytes {
         encode_as(if self.skipped.is_empty() { FORMAT } else { FORMAT_WITH_SKIPS }, self)
+    }
+}
+
+/// The response to entries or a heartbeat. The sender knows which entries it refers to.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    Success,
+    /// The receiver lacks the entry that precedes the new ones.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+/// A request for a vote or a pre-vote.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Candidacy {
+    vote: Vote,
+    last_log_id: Option<LogId>,
+    /// Whether the leader of the preceding term asked the sender to take over.
+    leadership_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Self { vote, last_log_id, leadership_transfer: leadership_transfer_from.is_some() }
+    }
+}
+
+impl Candidacy {
+    /// Converts the message for a receiver whose vote is `own_vote`. A transfer overrides only the lease of
+    /// the preceding term, so a delayed one cannot depose a later leader.
+    pub(crate) fn into_request(self, own_vote: Vote) -> VoteRequest<TypeConfig> {
+        let Self { vote, last_log_id, leadership_transfer } = self;
+        let is_successor = leadership_transfer && vote.leader_id.term == own_vote.leader_id.term + 1;
+        VoteRequest { vote, last_log_id, leadership_transfer_from: is_successor.then_some(own_vote) }
     }
 }
 

@@ -9,12 +9,14 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::{RPCOption, RPCTypes, stream_append_sequential};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+use openraft::network::{
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes,
 };
-use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
+};
+use openraft::{OptionalSend, RaftNetworkFactory};
 use parking_lot::RwLock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,18 +26,18 @@ use temps_core::model::NodeId;
 use crate::clock::Clock;
 use crate::commits::{PIGGYBACK_WINDOW, piggyback_commits};
 use crate::failed_entries::FailedEntries;
-use crate::heartbeats::HeartbeatStream;
-use crate::message::{self, ChunkResponse, SnapshotChunk, kind};
-use crate::pipeline::{self, AppendOutcome, Recipient};
-use crate::runtime::PATIENCE;
+use crate::message::{self, Candidacy, ChunkResponse, SnapshotChunk, kind};
+use crate::pipeline::{AppendOutcome, AppendStream, Recipient};
 use crate::snapshot::SnapshotPayload;
 use crate::state_machine::run_blocking;
-use crate::transport::{Peer, Pipeline, Transport, TransportError};
+use crate::transport::{Peer, Transport};
 use crate::types::{Member, Snapshot, StoredMembership, TypeConfig, Vote};
 
 /// Response timeout for append requests. openraft suggests using the heartbeat interval, but a healthy member
 /// with a busy disk often takes longer to respond.
 const APPEND_ENTRIES_TIMEOUT: Duration = Duration::from_secs(1);
+/// Response timeout for votes. It is far longer than an election, because a voter must sync its disk first.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Response timeout for one snapshot chunk. The last chunk is acknowledged only after the snapshot is
 /// installed. After a timeout, the installation continues, so a retry can succeed.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,7 +73,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    fn client(&self, target: u64, member: &Member, min_timeout: Duration) -> Client {
+    fn client(&self, target: u64, member: &Member, purpose: Purpose) -> Client {
         Client {
             node: self.node,
             target,
@@ -80,8 +82,7 @@ impl Network {
             addresses: Arc::clone(&self.addresses),
             clock: Arc::clone(&self.clock),
             failed_entries: Arc::clone(&self.failed_entries),
-            min_timeout,
-            heartbeats: HeartbeatStream::Closed,
+            purpose,
         }
     }
 }
@@ -90,11 +91,11 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Client {
-        self.client(target, node, APPEND_ENTRIES_TIMEOUT)
+        self.client(target, node, Purpose::Entries)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Client {
-        self.client(target, node, Duration::ZERO)
+        self.client(target, node, Purpose::Heartbeats(None))
     }
 }
 
@@ -107,19 +108,24 @@ pub(crate) struct Client {
     addresses: Arc<AddressBook>,
     clock: Arc<Clock>,
     failed_entries: Arc<FailedEntries>,
-    /// Minimum response timeout for append requests. Zero for heartbeat clients, which have their own
-    /// timeout.
-    min_timeout: Duration,
-    heartbeats: HeartbeatStream,
+    purpose: Purpose,
+}
+
+/// Which append requests a client sends.
+enum Purpose {
+    Entries,
+    /// openraft passes each heartbeat separately. An idle cluster sends twenty per second, so their stream
+    /// stays open until one fails.
+    Heartbeats(Option<AppendStream>),
 }
 
 impl Client {
-    /// Opens an append stream, or returns `None` if the member does not support streams.
-    fn open_stream(&self) -> impl Future<Output = Result<Option<Pipeline>, TransportError>> + Send + use<> {
-        let transport = Arc::clone(&self.transport);
-        let node = NodeId(self.target);
-        let address = self.address();
-        async move { transport.pipeline(Peer { node, address: &address }).await }
+    async fn open_stream(&self) -> Result<AppendStream, RPCError<TypeConfig>> {
+        let recipient = self.recipient(APPEND_ENTRIES_TIMEOUT);
+        let peer = Peer { node: NodeId(self.target), address: &self.address() };
+        let result = tokio::time::timeout(APPEND_ENTRIES_TIMEOUT, self.transport.pipeline(peer)).await;
+        let result = result.map_err(|_| recipient.timeout_error(RPCTypes::AppendEntries))?;
+        Ok(AppendStream::new(result.map_err(|error| Unreachable::new(&error))?, recipient))
     }
 
     fn recipient(&self, timeout: Duration) -> Recipient {
@@ -133,29 +139,19 @@ impl Client {
         }
     }
 
-    /// Sends a heartbeat over the stream, or as a unary call if no stream is open.
-    async fn send_heartbeat<S>(
+    async fn send_heartbeat(
         &mut self,
-        mut input: S,
-        option: RPCOption,
-    ) -> Result<OutcomeStream<'_>, RPCError<TypeConfig>>
-    where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-    {
-        let Some(heartbeat) = input.next().await else { return Ok(futures_util::stream::empty().boxed()) };
-        let recipient = self.recipient(APPEND_ENTRIES_TIMEOUT);
-        let outcome = match self.heartbeats.send(&heartbeat, recipient).await {
-            Some(outcome) => outcome,
-            None => {
-                let last_log_id = heartbeat.prev_log_id;
-                let response = self.append_entries(heartbeat, option).await;
-                if response.is_ok() && matches!(self.heartbeats, HeartbeatStream::Closed) {
-                    self.heartbeats = HeartbeatStream::Opening(tokio::spawn(self.open_stream()));
-                }
-                response.map(|response| response.into_stream_result(last_log_id, last_log_id))
-            }
+        stream: Option<AppendStream>,
+        heartbeat: AppendEntriesRequest<TypeConfig>,
+    ) -> AppendOutcome {
+        let mut stream = match stream {
+            Some(stream) => stream,
+            None => self.open_stream().await?,
         };
-        Ok(futures_util::stream::iter([outcome]).boxed())
+        stream.send(heartbeat);
+        let outcome = stream.receive().await;
+        self.purpose = Purpose::Heartbeats(matches!(outcome, Ok(Ok(_))).then_some(stream));
+        outcome
     }
 
     fn address(&self) -> String {
@@ -229,75 +225,56 @@ fn chunk_at(data: &Bytes, offset: usize, chunk_size: usize) -> Bytes {
     data.slice(offset..data.len().min(offset.saturating_add(chunk_size)))
 }
 
-type OutcomeStream<'s> = BoxStream<'s, AppendOutcome>;
-
-impl RaftNetworkV2<TypeConfig> for Client {
-    type SnapshotData = SnapshotPayload;
-
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let timeout = option.soft_ttl().max(self.min_timeout);
-        self.call(kind::APPEND, rpc, timeout, RPCTypes::AppendEntries).await
-    }
-
+impl NetStreamAppend<TypeConfig> for Client {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
-    ) -> BoxFuture<'s, Result<OutcomeStream<'s>, RPCError<TypeConfig>>>
+        _: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            if self.min_timeout.is_zero() {
-                // Apply openraft's own deadline, so that a slow response does not delay the next heartbeat.
-                let timeout = option.hard_ttl();
-                let error = self.recipient(timeout).timeout_error(RPCTypes::AppendEntries);
-                return tokio::time::timeout(timeout, self.send_heartbeat(input, option))
-                    .await
-                    .unwrap_or(Err(error));
-            }
-            // Poll the first request before connecting, because openraft applies its retry backoff during
-            // that poll.
-            let Some(first_request) = input.next().await else {
+            let Purpose::Heartbeats(stream) = &mut self.purpose else {
+                let stream = self.open_stream().await?;
+                return Ok(stream.send_all(piggyback_commits(input, PIGGYBACK_WINDOW)).boxed());
+            };
+            let stream = stream.take();
+            let Some(heartbeat) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
-            let input = futures_util::stream::iter([first_request]).chain(input);
-            let recipient = self.recipient(self.min_timeout);
-            let result = tokio::time::timeout(self.min_timeout, self.open_stream()).await;
-            match result
-                .map_err(|_| recipient.timeout_error(RPCTypes::AppendEntries))?
-                .map_err(|error| Unreachable::new(&error))?
-            {
-                Some(pipeline) => Ok(pipeline::send_sequentially(
-                    pipeline,
-                    piggyback_commits(input, PIGGYBACK_WINDOW),
-                    recipient,
-                )
-                .boxed()),
-                None => stream_append_sequential(self, input, option).await,
-            }
+            Ok(futures_util::stream::iter([self.send_heartbeat(stream, heartbeat).await]).boxed())
         })
     }
+}
 
+impl NetBackoff<TypeConfig> for Client {
+    /// Defers to the backoff in the configuration.
+    fn backoff(&self) -> Option<Backoff> {
+        None
+    }
+}
+
+impl NetVote<TypeConfig> for Client {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(kind::VOTE, rpc, option.soft_ttl() * PATIENCE, RPCTypes::Vote).await
+        self.call(kind::VOTE, Candidacy::from(rpc), VOTE_TIMEOUT, RPCTypes::Vote).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(kind::PRE_VOTE, rpc, option.soft_ttl() * PATIENCE, RPCTypes::Vote).await
+        self.call(kind::PRE_VOTE, Candidacy::from(rpc), VOTE_TIMEOUT, RPCTypes::Vote).await
     }
+}
+
+impl NetSnapshot<TypeConfig> for Client {
+    type SnapshotData = SnapshotPayload;
 
     async fn full_snapshot(
         &mut self,
@@ -321,7 +298,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
             },
         }
     }
+}
 
+impl NetTransferLeader<TypeConfig> for Client {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,

@@ -146,11 +146,10 @@ pub(crate) fn raft_config(options: &OpenOptions) -> Result<Config, OpenError> {
     let to_millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: "temps".to_owned(),
-        // A separate timer sends the heartbeats. openraft uses this value only as the heartbeat response
-        // timeout, and to wake a follower five times per interval.
-        heartbeat_interval: to_millis(
-            options.timings.heartbeat_interval.max(options.timings.election_timeout_min / 2),
-        ),
+        // `ledger::timer` sends the heartbeats, and decides when elections may start.
+        enable_tick: false,
+        enable_elect: false,
+        heartbeat_interval: to_millis(options.timings.heartbeat_interval),
         election_timeout_min: to_millis(options.timings.election_timeout_min),
         election_timeout_max: to_millis(options.timings.election_timeout_max),
         install_snapshot_timeout: to_millis(SNAPSHOT_TIMEOUT),
@@ -158,7 +157,7 @@ pub(crate) fn raft_config(options: &OpenOptions) -> Result<Config, OpenError> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.interval.max(1)),
         max_in_snapshot_log_to_keep: options.snapshots.retained_entries,
         // Keep the backoff short so that a node catches up quickly after reconnecting.
-        backoff: "50ms 100ms 200ms ..400ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ..400ms".to_owned()),
         // Pre-vote stops a node from deposing a healthy leader after a partition heals.
         enable_pre_vote: Some(true),
         // A restarted leader must win an election like any other node.

@@ -1,25 +1,29 @@
-//! Sends messages to one member over a stream, which is cheaper than one call per message.
+//! Sends entries or heartbeats to one member over a stream, which is cheaper than one call per message.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, FusedStream};
 use futures_util::{Stream, StreamExt};
 use openraft::errors::{RPCError, Timeout, Unreachable};
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use serde::Serialize;
 use temps_core::model::Index;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
-use crate::message::{self, Envelope};
+use crate::message::{self, AppendResponse, Envelope};
 use crate::transport::{Pipeline, TransportError};
 use crate::types::{LogId, TypeConfig};
+
+/// The most messages that await a response from one member. Entries that are written meanwhile share the next
+/// message.
+const MAX_IN_FLIGHT: usize = 4;
 
 /// The destination and response timeout for messages.
 #[derive(Clone)]
@@ -48,116 +52,95 @@ impl Recipient {
 }
 
 /// The result of one append request.
-pub(crate) type AppendOutcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(crate) type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Like [`send`], but takes the next request only after openraft has handled the previous response.
-///
-/// openraft applies a response to every outstanding request that ends at the same log entry, including a
-/// later commit notification. It then uses the send time of the newest such request to confirm reads. With
-/// several requests in flight, a stale response could therefore let a deposed leader confirm a read.
-pub(crate) fn send_sequentially(
-    pipeline: Pipeline,
-    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+/// An open stream of append requests. It must be dropped after a failure or a rejection.
+pub(crate) struct AppendStream {
     recipient: Recipient,
-) -> impl Stream<Item = AppendOutcome> + Send + 'static {
-    let (queue, mut queued_requests) = mpsc::unbounded_channel();
-    let queued_requests = futures_util::stream::poll_fn(move |context| queued_requests.poll_recv(context));
-    let state = (requests.boxed(), queue, send(pipeline, queued_requests, recipient).boxed());
-    futures_util::stream::unfold(state, |(mut requests, queue, mut outcomes)| async move {
-        let outcome = tokio::select! {
-            biased;
-            // The stream has failed or ended while it was idle.
-            outcome = outcomes.next() => outcome?,
-            request = requests.next() => {
-                // Ignore a send error: if the stream is closed, `outcomes` reports the failure.
-                let _ = queue.send(request?);
-                outcomes.next().await?
-            }
-        };
-        Some((outcome, (requests, queue, outcomes)))
-    })
+    messages: mpsc::UnboundedSender<Bytes>,
+    /// The mutex only makes the type `Sync`, and is never locked.
+    responses: Mutex<BoxStream<'static, Result<Bytes, TransportError>>>,
+    /// Requests awaiting a response, oldest first.
+    pending: VecDeque<PendingRequest>,
+    /// When the oldest pending request was sent, or when the response before its own arrived.
+    waiting_since: Instant,
 }
 
-/// Sends requests as they arrive and yields the outcome of each. Ends after the first failure or rejection.
-pub(crate) fn send(
-    pipeline: Pipeline,
-    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
-    recipient: Recipient,
-) -> impl Stream<Item = AppendOutcome> + Send + 'static {
-    let pending = PendingQueue::default();
-    let queue = pending.clone();
-    let target = recipient.clone();
-    let messages = requests.map(move |request| {
-        let prev_log_id = request.prev_log_id;
-        let last_log_id = request.entries.last().map_or(prev_log_id, |entry| Some(entry.log_id));
-        queue.lock().push_back(PendingRequest { prev_log_id, last_log_id, waiting_since: Instant::now() });
-        target.encode(request)
-    });
-    // openraft does not start a new request stream until the old one is dropped. So end the request stream
-    // when the response stream is dropped.
-    let (guard, guard_dropped) = oneshot::channel::<()>();
-    // Ignore a send error: if the connection has closed, the response stream ends too.
-    let _ = pipeline.messages.send(messages.take_until(guard_dropped).boxed());
-    let responses = ResponseReader { stream: pipeline.responses, pending, recipient, _guard: guard };
-    futures_util::stream::unfold(Some(responses), async |responses| {
-        let mut responses = responses?;
-        let outcome = responses.next().await?;
-        let succeeded = matches!(outcome, Ok(Ok(_)));
-        Some((outcome, succeeded.then_some(responses)))
-    })
-}
-
-#[derive(Debug)]
 struct PendingRequest {
     /// The log ID preceding the request's first entry.
     prev_log_id: Option<LogId>,
     last_log_id: Option<LogId>,
-    /// Start of the timeout: the later of the send time and the time that the request reached the front of
-    /// the queue.
-    waiting_since: Instant,
 }
 
-/// Requests awaiting a response, oldest first.
-type PendingQueue = Arc<Mutex<VecDeque<PendingRequest>>>;
-
-struct ResponseReader {
-    stream: BoxStream<'static, Result<Bytes, TransportError>>,
-    pending: PendingQueue,
-    recipient: Recipient,
-    /// Dropping this guard ends the request stream.
-    _guard: oneshot::Sender<()>,
-}
-
-impl ResponseReader {
-    async fn next(&mut self) -> Option<AppendOutcome> {
-        loop {
-            let oldest_waiting_since = self.pending.lock().front().map(|request| request.waiting_since);
-            let deadline =
-                oldest_waiting_since.unwrap_or_else(Instant::now) + self.recipient.response_timeout;
-            match tokio::time::timeout_at(deadline, self.stream.next()).await {
-                // No request was pending when the wait began. A request sent since then gets its full
-                // timeout.
-                Err(_) if oldest_waiting_since.is_none() => {}
-                Err(_) => return Some(Err(self.recipient.timeout_error(RPCTypes::AppendEntries))),
-                Ok(None) => return None,
-                Ok(Some(response)) => return Some(self.decode(response)),
-            }
-        }
+impl AppendStream {
+    pub(crate) fn new(pipeline: Pipeline, recipient: Recipient) -> Self {
+        let Pipeline { messages, responses } = pipeline;
+        let responses = Mutex::new(responses);
+        Self { recipient, messages, responses, pending: VecDeque::new(), waiting_since: Instant::now() }
     }
 
-    fn decode(&self, response: Result<Bytes, TransportError>) -> AppendOutcome {
-        let response = response.map_err(|error| Unreachable::new(&error))?;
-        let response: AppendEntriesResponse<TypeConfig> =
-            message::decode(&response).map_err(|error| Unreachable::new(&error))?;
-        let mut pending = self.pending.lock();
-        let request = pending.pop_front();
-        // The next request was queued behind this one, so its timeout starts now.
-        if let Some(next) = pending.front_mut() {
-            next.waiting_since = Instant::now();
+    /// Sends requests as they arrive and yields the outcome of each. Ends when all are acknowledged, and after
+    /// the first failure or rejection.
+    pub(crate) fn send_all(
+        self,
+        requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+    ) -> impl Stream<Item = AppendOutcome> + Send + 'static {
+        futures_util::stream::unfold(Some((self, requests.boxed().fuse())), async |state| {
+            let (mut stream, mut requests) = state?;
+            let outcome = loop {
+                if requests.is_terminated() && stream.pending.is_empty() {
+                    return None;
+                }
+                let has_capacity = !requests.is_terminated() && stream.pending.len() < MAX_IN_FLIGHT;
+                tokio::select! {
+                    biased;
+                    outcome = stream.receive() => break outcome,
+                    request = requests.next(), if has_capacity => {
+                        if let Some(request) = request {
+                            stream.send(request);
+                        }
+                    }
+                }
+            };
+            let succeeded = matches!(outcome, Ok(Ok(_)));
+            Some((outcome, succeeded.then_some((stream, requests))))
+        })
+    }
+
+    pub(crate) fn send(&mut self, request: AppendEntriesRequest<TypeConfig>) {
+        if self.pending.is_empty() {
+            self.waiting_since = Instant::now();
         }
-        drop(pending);
-        let request = request
-            .ok_or_else(|| Unreachable::from_string("received a response without a pending request"))?;
-        Ok(response.into_stream_result(request.prev_log_id, request.last_log_id))
+        let prev_log_id = request.prev_log_id;
+        let last_log_id = request.entries.last().map_or(prev_log_id, |entry| Some(entry.log_id));
+        self.pending.push_back(PendingRequest { prev_log_id, last_log_id });
+        // Ignore a send error: if the connection has closed, `receive` reports it.
+        let _ = self.messages.send(self.recipient.encode(request));
+    }
+
+    /// Returns the outcome of the oldest pending request. Without one, it returns only if the stream fails.
+    /// Cancelling it loses no response.
+    pub(crate) async fn receive(&mut self) -> AppendOutcome {
+        let response = self.responses.get_mut().next();
+        let response = if self.pending.is_empty() {
+            response.await
+        } else {
+            let response = timeout_at(self.waiting_since + self.recipient.response_timeout, response).await;
+            response.map_err(|_| self.recipient.timeout_error(RPCTypes::AppendEntries))?
+        };
+        self.waiting_since = Instant::now();
+        let response = response.ok_or_else(|| Unreachable::from_string("the member closed the stream"))?;
+        let response = response.map_err(|error| Unreachable::new(&error))?;
+        let response = message::decode(&response).map_err(|error| Unreachable::new(&error))?;
+        match (response, self.pending.pop_front()) {
+            (AppendResponse::Success, Some(request)) => Ok(Ok(request.last_log_id)),
+            (AppendResponse::Conflict, Some(PendingRequest { prev_log_id: Some(log_id), .. })) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (AppendResponse::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (AppendResponse::Success | AppendResponse::Conflict, _) => {
+                Err(Unreachable::from_string("received a response that fits no request").into())
+            }
+        }
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,7 +15,7 @@ use serde::de::DeserializeOwned;
 use crate::clock::Clock;
 use crate::disk_space::{self, DiskSpace};
 use crate::install::SnapshotInstaller;
-use crate::message::{self, Envelope, MessageError, kind};
+use crate::message::{self, AppendResponse, Candidacy, Envelope, MessageError, kind};
 use crate::state_machine::AppliedState;
 use crate::store::StoreOwner;
 use crate::types::{Raft, TypeConfig};
@@ -78,16 +79,16 @@ impl MessageReceiver {
                 if request.entries.iter().any(disk_space::is_deferrable) {
                     self.check_disk_space()?;
                 }
-                let response = self.raft.append_entries(request).await;
+                let response = self.raft.append_entries(request).await.map(AppendResponse::from);
                 // A message from a deposed leader does not count as leader contact.
-                if !matches!(response, Err(_) | Ok(AppendEntriesResponse::HigherVote(_))) {
+                if !matches!(response, Err(_) | Ok(AppendResponse::HigherVote(_))) {
                     *self.last_contact.lock() = Instant::now();
                     leader_time.inspect(|leader_time| self.clock.record_leader_time(*leader_time));
                 }
                 encode_reply(response)
             }
-            kind::VOTE => encode_reply(self.raft.vote(self.decode_from_member(body)?.body).await),
-            kind::PRE_VOTE => encode_reply(self.raft.pre_vote(self.decode_from_member(body)?.body).await),
+            kind::VOTE => encode_reply(self.raft.vote(self.decode_vote_request(body)?).await),
+            kind::PRE_VOTE => encode_reply(self.raft.pre_vote(self.decode_vote_request(body)?).await),
             kind::TRANSFER_LEADER => {
                 encode_reply(self.raft.handle_transfer_leader(self.decode_from_member(body)?.body).await)
             }
@@ -114,6 +115,11 @@ impl MessageReceiver {
         let envelope = self.decode_envelope(body)?;
         self.state.agree_on_skips(&envelope.skipped).map_err(MessageError::WrongRecipient)?;
         Ok(envelope)
+    }
+
+    fn decode_vote_request(&self, body: &[u8]) -> Result<VoteRequest<TypeConfig>, MessageError> {
+        let own_vote = self.raft.server_metrics().borrow_watched().vote;
+        Ok(self.decode_from_member::<Candidacy>(body)?.body.into_request(own_vote))
     }
 
     fn decode_envelope<T: DeserializeOwned>(&self, body: &[u8]) -> Result<Envelope<T>, MessageError> {

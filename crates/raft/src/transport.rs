@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::Stream;
 use futures_util::stream::BoxStream;
-use futures_util::{FutureExt, Stream, StreamExt};
 use temps_core::model::NodeId;
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 
 /// Sends messages to other nodes. Callers enforce timeouts by dropping the future.
 #[async_trait]
@@ -17,14 +17,11 @@ pub trait Transport: Send + Sync + 'static {
     /// [`TransportError`].
     async fn raft(&self, peer: Peer<'_>, kind: &'static str, body: Bytes) -> Result<Bytes, TransportError>;
 
-    /// Opens a stream for append requests, which can be sent without waiting for earlier responses. Returns
-    /// `None` if the peer runs an older version without streams.
+    /// Opens a stream for append requests, which can be sent without waiting for earlier responses.
     ///
     /// # Errors
     /// [`TransportError`].
-    async fn pipeline(&self, _peer: Peer<'_>) -> Result<Option<Pipeline>, TransportError> {
-        Ok(None)
-    }
+    async fn pipeline(&self, peer: Peer<'_>) -> Result<Pipeline, TransportError>;
 
     /// Forwards a proposal to the leader.
     ///
@@ -45,21 +42,16 @@ pub trait Transport: Send + Sync + 'static {
 
 /// A bidirectional message stream to one node. Closing either direction closes the other.
 pub struct Pipeline {
-    /// Hands the stream of outgoing messages to the transport. The stream is not polled until the peer is
-    /// connected.
-    pub messages: oneshot::Sender<BoxStream<'static, Bytes>>,
+    pub messages: mpsc::UnboundedSender<Bytes>,
     /// The responses, in request order. The stream ends after an error.
     pub responses: BoxStream<'static, Result<Bytes, TransportError>>,
 }
 
 impl Pipeline {
-    /// Returns a sender that accepts the outgoing message stream, and a stream that yields those messages.
-    pub fn channel()
-    -> (oneshot::Sender<BoxStream<'static, Bytes>>, impl Stream<Item = Bytes> + Send + 'static) {
-        let (messages, outgoing) = oneshot::channel::<BoxStream<'static, Bytes>>();
-        let outgoing =
-            outgoing.map(|outgoing| outgoing.unwrap_or_else(|_| futures_util::stream::empty().boxed()));
-        (messages, outgoing.flatten_stream())
+    /// Returns a sender for [`Self::messages`], and a stream that yields those messages.
+    pub fn channel() -> (mpsc::UnboundedSender<Bytes>, impl Stream<Item = Bytes> + Send + 'static) {
+        let (messages, mut outgoing) = mpsc::unbounded_channel();
+        (messages, futures_util::stream::poll_fn(move |context| outgoing.poll_recv(context)))
     }
 }
 

@@ -13,7 +13,6 @@ openraft::declare_raft_types!(
         R = Receipt,
         NodeId = u64,
         Node = Member,
-        AsyncRuntime = crate::runtime::PatientRuntime,
 );
 
 pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;

@@ -207,6 +207,12 @@ lease = "{lease}"
         self.remove_setting(RAFT_TIMINGS)
     }
 
+    /// Sets the range of the election timeout, such as `3s-4s`. Takes effect at the next start.
+    pub fn set_election_timeout(&self, range: &str) -> Result {
+        self.use_default_timings()?;
+        self.configure("raft", &format!("election = \"{range}\""))
+    }
+
     /// Gives the edge a worker for each core, as a package does. Takes effect at the next start.
     pub(crate) fn use_default_workers(&self) -> Result {
         self.remove_setting(ONE_WORKER)

@@ -8,6 +8,7 @@ mod leaks;
 mod linearizability;
 mod lost;
 mod machines;
+mod mixed_raft;
 mod own_faults;
 mod quorum;
 mod recover_command;

@@ -107,11 +107,8 @@ impl Inner {
 
     /// Fences this node: it stops leading, voting and writing.
     pub(super) fn fence(&self, reason: String) {
-        let runtime = self.raft.runtime_config();
-        runtime.elect(false);
-        runtime.heartbeat(false);
         let file = self.superseded_file.path.display();
-        if self.fence_reason.set(reason.clone()).is_ok() {
+        if self.fence_reason.send_replace(Some(reason.clone())).is_none() {
             tracing::error!(
                 node = %self.node, reason,
                 "this node keeps serving but accepts no changes. To add this node to the recovered cluster, stop it and rejoin with an empty data directory. If the recovery was a mistake, stop the recovered cluster, then remove {file} and restart this node"
@@ -122,6 +119,6 @@ impl Inner {
 
     /// Returns why this node is fenced, or `None` if it is not fenced.
     pub(super) fn fence_reason(&self) -> Option<String> {
-        self.fence_reason.get().cloned()
+        self.fence_reason.borrow().clone()
     }
 }

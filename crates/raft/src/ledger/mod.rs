@@ -16,7 +16,7 @@ mod timer;
 mod unknown_peers;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -72,7 +72,7 @@ struct Inner {
     /// Nodes that are not yet in this node's cluster state, but whose keys a peer has confirmed.
     confirmed_peers: Mutex<BTreeSet<CertSubject>>,
     /// Why this node is fenced. Set if the cluster was recovered without this node.
-    fence_reason: OnceLock<String>,
+    fence_reason: watch::Sender<Option<String>>,
     superseded_file: era::SupersededFile,
     leader_state: Mutex<Option<LeaderState>>,
     leadership: watch::Sender<Leadership>,
@@ -164,7 +164,7 @@ impl RaftLedger {
             addresses,
             clock,
             confirmed_peers: Mutex::default(),
-            fence_reason: OnceLock::new(),
+            fence_reason: watch::Sender::new(None),
             superseded_file: era::SupersededFile::new(&options.data_dir),
             leader_state: Mutex::default(),
             leadership: watch::Sender::new(Leadership::default()),
@@ -243,7 +243,7 @@ impl RaftLedger {
     /// [`LedgerError::ShuttingDown`].
     pub async fn shutdown(&self) {
         self.inner.shutdown.send_replace(true);
-        if let Err(error) = self.inner.raft.shutdown().await {
+        if let Err(error) = self.inner.raft.try_shutdown().await {
             tracing::warn!(node = %self.inner.node, %error, "the Raft task exited with an error");
         }
         // openraft's log reader tasks exit on their own shortly after Raft has stopped.

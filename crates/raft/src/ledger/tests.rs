@@ -7,17 +7,19 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::Membership;
+use openraft::raft::VoteRequest;
+use sha2::{Digest, Sha256};
 use temps_core::command::{Command, Entry, LOG_FORMAT};
 use temps_core::model::{ClusterState, DeploymentId, Event, EventId, EventKind, NodeId};
 use temps_ledger::{Ledger, LedgerError, Proposal};
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
 
 use super::RaftLedger;
-use crate::message::MessageError;
+use crate::message::{self, Candidacy, ChunkResponse, Envelope, MessageError, SnapshotChunk};
 use crate::options::{OpenError, OpenOptions, SnapshotSettings, Timings};
 use crate::store::StoreKey;
-use crate::transport::{Peer, Transport, TransportError};
-use crate::types::{Member, SharedEntry};
+use crate::transport::{Peer, Pipeline, Transport, TransportError};
+use crate::types::{Member, SharedEntry, Snapshot, Vote};
 
 /// Only guards against a hang, so it is far longer than any wait on a busy machine.
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
@@ -27,6 +29,10 @@ struct UnreachableTransport;
 #[async_trait]
 impl Transport for UnreachableTransport {
     async fn raft(&self, _: Peer<'_>, _: &'static str, _: Bytes) -> Result<Bytes, TransportError> {
+        Err(TransportError::Unreachable("no peers".to_owned()))
+    }
+
+    async fn pipeline(&self, _: Peer<'_>) -> Result<Pipeline, TransportError> {
         Err(TransportError::Unreachable("no peers".to_owned()))
     }
 
@@ -186,6 +192,37 @@ async fn shutdown_releases_store_files() {
         assert_eq!(node.inner.disk.strong_count(), 0, "bootstrapped: {bootstrap}");
         std::fs::remove_dir_all(directory.path().join("raft")).unwrap();
     }
+}
+
+/// The response tells the leader that this node follows it and has the entries on its disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshot_of_committed_entries_is_acknowledged_with_the_senders_vote() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = bootstrapped_node(directory.path()).await;
+    node.inner.raft.trigger().snapshot().await.unwrap();
+    let metrics_waiter = node.inner.raft.wait(Some(HANG_TIMEOUT));
+    metrics_waiter.metrics(|m| m.snapshot.is_some(), "a snapshot").await.unwrap();
+    let Snapshot { meta, snapshot } = node.inner.raft.get_snapshot().await.unwrap().unwrap();
+    let (vote, data) = (Vote::new_committed(9, 2), snapshot.bytes);
+    let (digest, total_bytes) = (Sha256::digest(&data).into(), data.len() as u64);
+    let chunk = SnapshotChunk { vote, meta, digest, total_bytes, offset: 0, data };
+    let response = node.handle_raft_message("snapshot", Envelope::new(1, None, chunk).encode()).await;
+    let response = message::decode(&response.unwrap()).unwrap();
+    assert!(matches!(&response, ChunkResponse::Installed(reply) if reply.vote == vote), "{response:?}");
+    node.shutdown().await;
+}
+
+#[test]
+fn transfer_overrides_only_the_lease_of_the_preceding_term() {
+    let leader = Vote::new_committed(5, 1);
+    let authority_for = |transfer_from, own_vote| {
+        let request = VoteRequest::new(Vote::new(6, 2), None);
+        let request = VoteRequest { leadership_transfer_from: transfer_from, ..request };
+        Candidacy::from(request).into_request(own_vote).leadership_transfer_from
+    };
+    assert_eq!(authority_for(Some(leader), leader), Some(leader));
+    assert_eq!(authority_for(Some(leader), Vote::new_committed(6, 1)), None);
+    assert_eq!(authority_for(None, leader), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! Triggers heartbeats and elections on the schedule computed by [`pacing`].
 //!
-//! openraft's own timer cannot be reconfigured at runtime, so it is used only for elections in small Raft
-//! groups.
+//! openraft's own timers cannot be reconfigured at runtime, so they are used only for elections in small Raft
+//! groups. Nothing but this module enables them.
 
 use std::sync::Weak;
 use std::time::{Duration, Instant};
@@ -28,9 +28,10 @@ enum TimerMode {
     Idle,
 }
 
-/// Runs the timer until the node shuts down.
+/// Runs the timer until the node shuts down or is fenced.
 pub(super) async fn run(inner: Weak<Inner>, timings: Timings) {
-    let Some(mut metrics) = inner.upgrade().map(|inner| inner.raft.server_metrics()) else { return };
+    let channels = inner.upgrade().map(|inner| (inner.raft.server_metrics(), inner.fence_reason.subscribe()));
+    let Some((mut metrics, mut fence_reason)) = channels else { return };
     let mut backoff = ElectionBackoff::default();
     loop {
         let server_metrics = metrics.borrow_watched().clone();
@@ -53,29 +54,35 @@ pub(super) async fn run(inner: Weak<Inner>, timings: Timings) {
         } else {
             TimerMode::Pause(Instant::now() + pause)
         };
-        let mut tick_enabled = None;
         loop {
             let Some(inner) = inner.upgrade() else { return };
-            // A fenced node uses openraft's timer, which has heartbeats and elections disabled on such a
-            // node.
-            let is_over = matches!(mode, TimerMode::Pause(until) if Instant::now() >= until);
-            let mode = if inner.fence_reason().is_some() || is_over { TimerMode::Idle } else { mode };
-            let is_idle = matches!(mode, TimerMode::Idle);
-            if tick_enabled.replace(is_idle) != Some(is_idle) {
-                inner.raft.runtime_config().tick(is_idle);
+            if inner.fence_reason().is_some() {
+                return inner.allow_elections(false);
             }
+            let is_over = matches!(mode, TimerMode::Pause(until) if Instant::now() >= until);
+            let mode = if is_over { TimerMode::Idle } else { mode };
+            // A leader campaigns only if the successor that it chose has not taken over.
+            inner.allow_elections(matches!(mode, TimerMode::Idle | TimerMode::Heartbeat(_)));
             let Ok(delay) = inner.on_timer(mode, timings).await else { return };
             drop(inner);
-            match tokio::time::timeout(delay, metrics.changed()).await {
-                Ok(Ok(())) => break,
-                Ok(Err(_)) => return,
-                Err(_) => {}
+            tokio::select! {
+                result = metrics.changed() => if result.is_ok() { break } else { return },
+                _ = fence_reason.changed() => {}
+                () = tokio::time::sleep(delay) => {}
             }
         }
     }
 }
 
 impl Inner {
+    fn allow_elections(&self, is_allowed: bool) {
+        let config = self.raft.runtime_config();
+        // Setting the switch wakes openraft, even if it does not change.
+        if config.is_elect_enabled() != is_allowed {
+            config.elect(is_allowed);
+        }
+    }
+
     /// Triggers a heartbeat or election if one is due, and returns the delay until the next check.
     async fn on_timer(&self, mode: TimerMode, timings: Timings) -> Result<Duration, Fatal<TypeConfig>> {
         match mode {

@@ -12,7 +12,7 @@ use temps_core::model::NodeId;
 use temps_ledger::Ledger;
 use temps_raft::{Peer, Pipeline, RaftLedger, Transport, TransportError};
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 #[derive(Default)]
 pub(crate) struct SimNetwork {
@@ -224,23 +224,16 @@ impl Transport for SimTransport {
         response
     }
 
-    async fn pipeline(&self, peer: Peer<'_>) -> Result<Option<Pipeline>, TransportError> {
+    async fn pipeline(&self, peer: Peer<'_>) -> Result<Pipeline, TransportError> {
         *self.net.inner.lock().sent_counts.entry("stream".to_owned()).or_default() += 1;
         self.find_node(peer.address)?;
         let (messages, outgoing) = Pipeline::channel();
         let (link, node, address) = (self.clone(), peer.node, peer.address.to_owned());
-        // Like a socket, the stream accepts messages without waiting for responses.
-        let (buffer_tx, mut buffer_rx) = mpsc::unbounded_channel();
-        tokio::spawn(outgoing.for_each(move |body| {
-            let _ = buffer_tx.send(body);
-            std::future::ready(())
-        }));
-        let outgoing = futures_util::stream::poll_fn(move |context| buffer_rx.poll_recv(context));
         let responses = outgoing.then(move |body| {
             let (link, address) = (link.clone(), address.clone());
             async move { link.raft(Peer { node, address: &address }, "append", body).await }
         });
-        Ok(Some(Pipeline { messages, responses: responses.boxed() }))
+        Ok(Pipeline { messages, responses: responses.boxed() })
     }
 
     async fn propose(
