@@ -123,7 +123,8 @@ impl Provider {
         Err(format!("the CNAME records at {first_record} form a loop, or a chain of more than {MAX_ALIASES}"))
     }
 
-    /// Adds or removes one DNS record, leaving the others unchanged. Idempotent.
+    /// Adds or removes one DNS record, and keeps the other values of its name. After an addition, the records of
+    /// that name and type have the short TTL, even if this one existed before. Idempotent.
     pub(crate) async fn change_record(
         &self,
         record: &str,

@@ -7,12 +7,15 @@ use super::{Action, Alias, RecordValue, candidate_domains};
 use crate::provider::{Provider, api_error};
 
 const API_URL: &str = "https://api.cloudflare.com/client/v4";
+/// The TTL that the API calls "automatic". Proxied records can have no other.
+const AUTOMATIC_TTL: u32 = 1;
 
 impl Provider {
     pub(super) async fn alias_at_cloudflare(&self, record: &str) -> Result<Alias, String> {
         let Some(zone) = self.cloudflare_zone(record).await? else { return Ok(Alias::Unknown) };
         let listing = self.cloudflare_records(&zone, record, "CNAME").await?;
-        Ok(listing[0]["content"].as_str().map_or(Alias::Absent, |target| Alias::Target(target.to_owned())))
+        let target = listing.first().and_then(|entry| entry["content"].as_str());
+        Ok(target.map_or(Alias::Absent, |target| Alias::Target(target.to_owned())))
     }
 
     pub(super) async fn change_via_cloudflare(
@@ -24,15 +27,39 @@ impl Provider {
         let zone = self.cloudflare_zone(record).await?;
         let zone = zone.ok_or_else(|| format!("the token has no access to a zone for {record}"))?;
         let path = format!("zones/{zone}/dns_records");
-        if action == Action::Add {
-            let body = json!({ "type": value.kind(), "name": record, "content": value.content(), "ttl": self.ttl(value) });
-            return self.call_cloudflare(Method::POST, &path, Some(body)).await.map(drop);
+        let records = self.cloudflare_records(&zone, record, value.kind()).await?;
+        let record_path = |entry: &Value| format!("{path}/{}", entry["id"].as_str().unwrap_or_default());
+        let existing =
+            records.iter().find(|entry| entry["content"].as_str().is_some_and(|text| value.matches(text)));
+        if action == Action::Remove {
+            let Some(entry) = existing else { return Ok(()) };
+            return self.call_cloudflare(Method::DELETE, &record_path(entry), None).await.map(drop);
         }
-        let listing = self.cloudflare_records(&zone, record, value.kind()).await?;
-        let is_match = |entry: &&Value| entry["content"].as_str().is_some_and(|text| value.matches(text));
-        let entry = listing.as_array().into_iter().flatten().find(is_match);
-        let Some(id) = entry.and_then(|entry| entry["id"].as_str()) else { return Ok(()) };
-        self.call_cloudflare(Method::DELETE, &format!("{path}/{id}"), None).await.map(drop)
+        // The TTL of a proxied record is fixed, and delays no failover: resolvers only see Cloudflare's addresses.
+        let ttl = self.ttl(value);
+        for entry in records.iter().filter(|entry| !is_proxied(entry) && entry["ttl"] != ttl) {
+            self.call_cloudflare(Method::PATCH, &record_path(entry), Some(json!({ "ttl": ttl }))).await?;
+        }
+        if existing.is_some() {
+            return Ok(());
+        }
+        let mut body =
+            json!({ "type": value.kind(), "name": record, "content": value.content(), "ttl": ttl });
+        if matches!(value, RecordValue::Address(_)) && self.is_proxied_at_cloudflare(&zone, record).await? {
+            (body["proxied"], body["ttl"]) = (true.into(), AUTOMATIC_TTL.into());
+        }
+        self.call_cloudflare(Method::POST, &path, Some(body)).await.map(drop)
+    }
+
+    /// Cloudflare proxies a name as long as one of its A or AAAA records asks for that. New records must ask for it
+    /// too, or the name would leave the proxy when the last of the older records is removed.
+    async fn is_proxied_at_cloudflare(&self, zone: &str, record: &str) -> Result<bool, String> {
+        for kind in ["A", "AAAA"] {
+            if self.cloudflare_records(zone, record, kind).await?.iter().any(is_proxied) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the ID of the zone that contains `record`.
@@ -46,13 +73,9 @@ impl Provider {
         Ok(None)
     }
 
-    async fn cloudflare_records(&self, zone: &str, record: &str, kind: &str) -> Result<Value, String> {
-        self.call_cloudflare(
-            Method::GET,
-            &format!("zones/{zone}/dns_records?type={kind}&name={record}"),
-            None,
-        )
-        .await
+    async fn cloudflare_records(&self, zone: &str, record: &str, kind: &str) -> Result<Vec<Value>, String> {
+        let path = format!("zones/{zone}/dns_records?type={kind}&name={record}");
+        Ok(self.call_cloudflare(Method::GET, &path, None).await?.as_array().cloned().unwrap_or_default())
     }
 
     /// Returns the `result` of a call.
@@ -64,11 +87,13 @@ impl Provider {
     ) -> Result<Value, String> {
         let (status, response) =
             self.call_json(method, &format!("{}/{path}", self.api_url(API_URL)), body).await?;
-        let error = &response["errors"][0];
-        // These error codes mean that an identical record already exists.
-        if status.is_success() || matches!(error["code"].as_u64(), Some(81057 | 81058)) {
+        if status.is_success() {
             return Ok(response["result"].clone());
         }
-        Err(api_error(status, &error["message"]))
+        Err(api_error(status, &response["errors"][0]["message"]))
     }
+}
+
+fn is_proxied(record: &Value) -> bool {
+    record["proxied"] == true
 }

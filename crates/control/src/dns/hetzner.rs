@@ -13,6 +13,8 @@ struct RecordSet<'a> {
     /// Path below the API's URL.
     path: String,
     values: Vec<String>,
+    /// In seconds. `None` if the set has the zone's default.
+    ttl: Option<u64>,
 }
 
 impl Provider {
@@ -35,13 +37,22 @@ impl Provider {
     ) -> Result<(), String> {
         let set = self.hetzner_record_set(record, value.kind()).await?;
         let set = set.ok_or_else(|| format!("the token has no access to a zone for {record}"))?;
+        let ttl = self.ttl(value);
+        // `add_records` refuses a TTL that differs from the set's own.
+        if action == Action::Add && !set.values.is_empty() && set.ttl != Some(ttl.into()) {
+            self.run_hetzner_action(&set, "change_ttl", json!({ "ttl": ttl })).await?;
+        }
         let (verb, body) = match (action, set.values.iter().find(|listed| value.matches(listed))) {
             (Action::Add, None) => {
-                ("add_records", json!({ "ttl": self.ttl(value), "records": [{ "value": value.content() }] }))
+                ("add_records", json!({ "ttl": ttl, "records": [{ "value": value.content() }] }))
             }
             (Action::Remove, Some(listed)) => ("remove_records", json!({ "records": [{ "value": listed }] })),
             (Action::Add, Some(_)) | (Action::Remove, None) => return Ok(()),
         };
+        self.run_hetzner_action(&set, verb, body).await
+    }
+
+    async fn run_hetzner_action(&self, set: &RecordSet<'_>, verb: &str, body: Value) -> Result<(), String> {
         let url = format!("{}/{}/actions/{verb}", self.api_url(HETZNER_API_URL), set.path);
         let response = self.call(&url, Some(body)).await?;
         self.wait_for_hetzner_action(response).await
@@ -79,7 +90,7 @@ impl Provider {
             let response = self.get_from_hetzner(&path).await?.unwrap_or_default();
             let records = response["rrset"]["records"].as_array().into_iter().flatten();
             let values = records.filter_map(|entry| entry["value"].as_str()).map(str::to_owned).collect();
-            return Ok(Some(RecordSet { zone, path, values }));
+            return Ok(Some(RecordSet { zone, path, values, ttl: response["rrset"]["ttl"].as_u64() }));
         }
         Ok(None)
     }

@@ -1,5 +1,7 @@
 //! Tests of the DNS providers that cannot run locally, against mocks based on their API documentation.
 
+mod existing;
+
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -55,13 +57,13 @@ async fn changes_cloudflare_records() {
     assert_eq!(provider.challenge_record(WILDCARD_NAME).await.unwrap(), CHALLENGE_RECORD);
     assert_eq!(provider.challenge_record("moved.example.com").await.unwrap(), "moved.acme.example.com");
     assert!(provider.challenge_record("loop.example.com").await.unwrap_err().contains("form a loop"));
-    provider.change_record(CHALLENGE_RECORD, PROOF, Action::Add).await.unwrap();
-    let record = json!({ "type": "TXT", "name": CHALLENGE_RECORD, "content": "\"proof\"", "ttl": 60 });
+    provider.change_record(CHALLENGE_RECORD, RecordValue::Text("new"), Action::Add).await.unwrap();
+    let record = json!({ "type": "TXT", "name": CHALLENGE_RECORD, "content": "\"new\"", "ttl": 60 });
     assert_eq!(last_change(&mock), ("POST /zones/z1/dns_records".to_owned(), record.to_string()));
     provider.change_record(CHALLENGE_RECORD, PROOF, Action::Remove).await.unwrap();
     assert_eq!(last_change(&mock).0, "DELETE /zones/z1/dns_records/r1");
-    provider.change_record(HOST, address_record("2001:db8::1"), Action::Add).await.unwrap();
-    let record = json!({ "type": "AAAA", "name": HOST, "content": "2001:db8::1", "ttl": 60 });
+    provider.change_record(HOST, address_record("2001:db8::2"), Action::Add).await.unwrap();
+    let record = json!({ "type": "AAAA", "name": HOST, "content": "2001:db8::2", "ttl": 60 });
     assert_eq!(last_change(&mock).1, record.to_string());
     provider.change_record(HOST, address_record("2001:db8::1"), Action::Remove).await.unwrap();
     assert_eq!(last_change(&mock).0, "DELETE /zones/z1/dns_records/r2");

@@ -74,20 +74,28 @@ pub(super) fn encode(
     key: Option<&TsigKey>,
     now: u64,
 ) -> Vec<u8> {
-    let ((prerequisites, updates), (kind, data), class, ttl) = match request {
-        Request::Change { value, action: Action::Add, ttl } => ((0, 1), record_data(value), CLASS_IN, ttl),
-        Request::Change { value, action: Action::Remove, .. } => ((0, 1), record_data(value), CLASS_NONE, 0),
-        Request::RequireNoAlias => ((1, 0), (TYPE_CNAME, Vec::new()), CLASS_NONE, 0),
+    // Each entry is the class and the TTL of one record.
+    let ((prerequisites, updates), (kind, data), entries): (_, _, &[(u16, u32)]) = match request {
+        // Knot ignores the TTL of a record that it already has, so the same atomic update deletes it first.
+        Request::Change { value, action: Action::Add, ttl } => {
+            ((0, 2), record_data(value), &[(CLASS_NONE, 0), (CLASS_IN, ttl)])
+        }
+        Request::Change { value, action: Action::Remove, .. } => {
+            ((0, 1), record_data(value), &[(CLASS_NONE, 0)])
+        }
+        Request::RequireNoAlias => ((1, 0), (TYPE_CNAME, Vec::new()), &[(CLASS_NONE, 0)]),
     };
     let mut message = Vec::new();
     put_u16s(&mut message, &[id, OPCODE_UPDATE, 1, prerequisites, updates, 0]);
     put_name(&mut message, zone);
     put_u16s(&mut message, &[TYPE_SOA, CLASS_IN]);
-    put_name(&mut message, name);
-    put_u16s(&mut message, &[kind, class]);
-    message.extend(ttl.to_be_bytes());
-    put_u16s(&mut message, &[u16::try_from(data.len()).unwrap_or(u16::MAX)]);
-    message.extend(data);
+    for (class, ttl) in entries {
+        put_name(&mut message, name);
+        put_u16s(&mut message, &[kind, *class]);
+        message.extend(ttl.to_be_bytes());
+        put_u16s(&mut message, &[u16::try_from(data.len()).unwrap_or(u16::MAX)]);
+        message.extend(&data);
+    }
     if let Some(key) = key {
         sign(&mut message, id, key, now);
     }
@@ -183,7 +191,7 @@ mod tests {
         let record = "_acme-challenge.example.com";
         let change = |action| Request::Change { value: RecordValue::Text("proof"), action, ttl: 60 };
         let unsigned_message = encode(7, "example.com", record, change(Action::Add), None, 0);
-        assert_eq!(unsigned_message[..12], [0, 7, 0x28, 0, 0, 1, 0, 0, 0, 1, 0, 0]);
+        assert_eq!(unsigned_message[..12], [0, 7, 0x28, 0, 0, 1, 0, 0, 0, 2, 0, 0]);
         assert!(unsigned_message.ends_with(b"\x00\x10\x00\x01\x00\x00\x00\x3c\x00\x06\x05proof"));
         let removal_message = encode(7, "example.com", record, change(Action::Remove), None, 0);
         assert!(removal_message.ends_with(b"\x00\x10\x00\xfe\x00\x00\x00\x00\x00\x06\x05proof"));
