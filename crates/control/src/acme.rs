@@ -15,14 +15,16 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use temps_core::model::{Acme, Millis};
 use tokio::time::error::Elapsed;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use client::{AcmeClient, Throttled};
 
 pub(crate) use instant_acme::{Account, ChallengeType};
 
-/// Timeout for challenge validation. The same timeout applies separately to certificate issuance.
-const POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60));
+/// Time limit for challenge validation. The same limit applies separately to certificate issuance.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Polls often at first, because most orders take a second or two, and about 20 times in a minute.
+const POLL_POLICY: RetryPolicy = RetryPolicy::new().backoff(1.2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time limit for validation and issuance together, counted from when the challenge is ready.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(180);
@@ -198,22 +200,46 @@ async fn try_order<F: Future<Output = Result<(), String>>>(
             result => result?,
         }
     }
-    timeout(COMPLETION_TIMEOUT, complete_order(order, kind)).await?
+    timeout(COMPLETION_TIMEOUT, complete_order(order, kind, STAGE_TIMEOUT)).await?
 }
 
 /// Waits for validation, and returns the certificate chain and its private key.
-async fn complete_order(mut order: Order, kind: ChallengeType) -> Result<(String, String), OrderError> {
-    match order.poll_ready(&POLL_POLICY).await {
-        Ok(OrderStatus::Ready) => {}
-        Ok(_) => {
-            return Err(validation_error(&mut order, &kind).await.unwrap_or_else(|| {
-                OrderError::new("the ACME server rejected the order without giving a reason")
-            }));
-        }
-        Err(error) => return Err(validation_error(&mut order, &kind).await.unwrap_or_else(|| error.into())),
+///
+/// The library stops polling as soon as its next delay would pass the deadline. Each stage therefore waits for the
+/// rest of its `limit`, and reads the order once more.
+async fn complete_order(
+    mut order: Order,
+    kind: ChallengeType,
+    limit: Duration,
+) -> Result<(String, String), OrderError> {
+    let policy = POLL_POLICY.timeout(limit);
+    let timed_out =
+        |stage: &str| OrderError::new(format!("the ACME server did not {stage} within {limit:?}"));
+    let deadline = Instant::now() + limit;
+    let mut status = order.poll_ready(&policy).await;
+    if matches!(status, Err(Error::Timeout(_))) {
+        sleep_until(deadline).await;
+        status = order.refresh().await.map(|state| state.status);
+    }
+    let failure = match status {
+        Ok(OrderStatus::Ready) => None,
+        Ok(OrderStatus::Pending) => Some(timed_out("validate the challenge")),
+        Ok(_) => Some(OrderError::new("the ACME server rejected the order without giving a reason")),
+        Err(error) => Some(error.into()),
+    };
+    if let Some(failure) = failure {
+        return Err(validation_error(&mut order, &kind).await.unwrap_or(failure));
     }
     let key = order.finalize().await?;
-    Ok((order.poll_certificate(&POLL_POLICY).await?, key))
+    let deadline = Instant::now() + limit;
+    let chain = match order.poll_certificate(&policy).await {
+        Err(Error::Timeout(_)) => {
+            sleep_until(deadline).await;
+            order.certificate().await?.ok_or_else(|| timed_out("issue the certificate"))?
+        }
+        chain => chain?,
+    };
+    Ok((chain, key))
 }
 
 /// Creates an order. For a renewal, sets the `replaces` field if the ACME server supports it.
@@ -288,18 +314,4 @@ pub(crate) async fn renewal_window(
 }
 
 #[cfg(test)]
-mod tests {
-    use instant_acme::Error;
-
-    use super::OrderError;
-
-    #[test]
-    fn distinguishes_transient_errors_from_rate_limits() {
-        let error_flags = ["badNonce", "rateLimited", "unauthorized"].map(|kind| {
-            let problem = format!(r#"{{"type": "urn:ietf:params:acme:error:{kind}", "detail": "no"}}"#);
-            let failure = OrderError::from(Error::Api(serde_json::from_str(&problem).unwrap()));
-            (failure.transient, failure.retry_after.is_some())
-        });
-        assert_eq!(error_flags, [(true, false), (false, true), (false, false)]);
-    }
-}
+mod tests;
