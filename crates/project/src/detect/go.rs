@@ -87,6 +87,11 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     out.from(&format!("golang:{version}{tag_suffix}"), Some("build"))
         .install_packages(&build_packages)
         .line("WORKDIR /src");
+    // A node's copy of the image may be older than the patch release that `go.mod` asks for. Go then downloads
+    // that release, unless it is set to `local`, as in the official images.
+    if !out.has_arg_or_secret("GOTOOLCHAIN") {
+        out.env(&[("GOTOOLCHAIN", "auto")]);
+    }
     let frontend = FrontendBuild::detect(input, &sources, report)?;
     let download = modules.can_download_first().then(|| ("go mod download".to_owned(), "go.mod".to_owned()));
     let mut install = report.choose_step("install", steps.install.as_deref(), download);

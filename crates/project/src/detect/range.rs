@@ -9,7 +9,7 @@ use super::version::parse_exact_version;
 
 /// Node's known release lines. A version that is not listed can still be picked if the range mentions it.
 pub(super) const NODE_LINES: &[&str] = &["10", "12", "14", "16", "18", "20", "22", "24", "25", "26"];
-pub(super) const PNPM_LINES: &[&str] = &["7", "8", "9", "10", "11"];
+pub(super) const PNPM_LINES: &[&str] = &["7", "8", "9", "10", "11", "12"];
 pub(super) const PYTHON_LINES: &[&str] = &["3.7", "3.8", "3.9", "3.10", "3.11", "3.12", "3.13", "3.14"];
 pub(super) const RUBY_LINES: &[&str] = &["2.6", "2.7", "3.0", "3.1", "3.2", "3.3", "3.4", "4.0"];
 /// Placeholder for the missing parts of a tag. The tag `20` means the newest release of its line, so it is tested

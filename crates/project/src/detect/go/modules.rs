@@ -9,7 +9,7 @@ use crate::detect::version::{self, parse_exact_version};
 use crate::detect::{Report, Tree, is_safe_path};
 
 /// The Go version to use if the project specifies none.
-const DEFAULT_VERSION: &str = "1.25";
+const DEFAULT_VERSION: &str = "1.27";
 /// The first version with an image for the Debian release.
 const FIRST_DEBIAN_VERSION: &str = "1.19";
 
@@ -82,6 +82,7 @@ impl<'a> Modules<'a> {
     }
 
     /// Chooses the newest version that any file asks for, because the compiler must satisfy them all.
+    /// The result has no patch number, so that its image is the newest release of that version.
     pub(super) fn choose_version(&self, needs_debian: bool, report: &mut Report) -> String {
         let pinned = version::declared(self.tree, &[".go-version"], &["go", "golang"]);
         let directives = ["go.mod", "go.work"].into_iter().flat_map(|file| {
@@ -95,11 +96,7 @@ impl<'a> Modules<'a> {
                 true => {
                     (Some(FIRST_DEBIAN_VERSION.to_owned()), "the oldest version with a current Debian image")
                 }
-                // The early releases of these lines have no such image either.
-                false if needs_debian && numbers(version) < vec![1, 21] => {
-                    (Some(version::truncate(version, 2)), file)
-                }
-                false => (Some(version.to_owned()), file),
+                false => (Some(version::truncate(version, 2)), file),
             });
         version::choose("Go", found, DEFAULT_VERSION, report)
     }

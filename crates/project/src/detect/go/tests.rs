@@ -14,7 +14,7 @@ fn image_has_what_the_program_needs() {
         (
             &[VOLUME],
             &[
-                "golang:1.23.1 AS",
+                "golang:1.23 AS",
                 "go mod download",
                 "CGO_ENABLED=0",
                 "FROM scratch",
@@ -40,9 +40,9 @@ fn image_has_what_the_program_needs() {
         (&[(".netrc", "")], &["-name '.npmrc'", "-name '.netrc'", "-name '.env.*'"]),
         (&[("a.go", "Load(\".env.production\")")], &["-name '*.go' \\)"]),
         (&[("c.go", "import \"C\"")], &["CGO_ENABLED=1"]),
-        (&[("go.mod", "replace y => ./y")], &["WORKDIR /src\nCOPY . .\n"]),
+        (&[("go.mod", "replace y => ./y")], &["GOTOOLCHAIN=auto\nCOPY . .\n"]),
         (&[("go.mod", "require github.com/gin-gonic/gin v1.9.0")], &["GIN_MODE=release"]),
-        (&[("temps.toml", "[build]\npackages = [\"git\"]")], &["1.23.1-bookworm", "slim\nRUN ! grep"]),
+        (&[("temps.toml", "[build]\npackages = [\"git\"]")], &["1.23-bookworm", "slim\nRUN ! grep"]),
         (
             &[("temps.toml", "[build]\ncommand = \"make\"\noutput = \"bin/x\"")],
             &["RUN make\n", "mv bin/x /out/app"],
@@ -123,4 +123,22 @@ fn follows_the_address_and_paths_in_the_source() {
     let files =
         [MODULE, ("site/main.go", "package main\nParseGlob(\"views/*.html\")"), ("site/views/a.html", "")];
     assert_eq!(decision(&files, "working directory"), "site");
+}
+
+#[test]
+fn builds_with_the_newest_patch_release() {
+    for (directives, tag) in [
+        ("go 1.24.0", "1.24"),
+        ("go 1.24", "1.24"),
+        ("go 1.24.0\ntoolchain go1.26.2", "1.26"),
+        ("go 1.26.1\ntoolchain default", "1.26"),
+        ("", "1.27"),
+    ] {
+        let body = dockerfile_body(&[("go.mod", &format!("module x\n{directives}\n")), MAIN]);
+        let start = format!("FROM golang:{tag} AS build\nWORKDIR /src\nENV GOTOOLCHAIN=auto\n");
+        assert!(body.starts_with(&start), "{directives}: {body}");
+    }
+    let own_choice = ("temps.toml", "[build]\nargs = { GOTOOLCHAIN = \"go1.23.1\" }");
+    let body = dockerfile_body(&[MODULE, MAIN, own_choice]);
+    assert!(body.contains("ARG GOTOOLCHAIN\n") && !body.contains("GOTOOLCHAIN=auto"), "{body}");
 }

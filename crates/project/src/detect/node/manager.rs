@@ -237,7 +237,7 @@ fn declared_manager(package: &Package) -> Option<(&str, &str)> {
     LOCK_FILES.iter().any(|(_, manager)| *manager == name).then_some((name, version))
 }
 
-/// Infers pnpm's version. Versions 9 to 11 share a lock file format, but from 10 on, packages are not built
+/// Infers pnpm's version. Versions 9 to 12 share a lock file format, but from 10 on, packages are not built
 /// unless the project allows it. A project therefore gets 9 unless something shows that it uses a newer one.
 fn pnpm_version(package: &Package) -> String {
     let (lock, settings) = (package.tree.text("pnpm-lock.yaml"), package.tree.code("pnpm-workspace.yaml"));
@@ -250,7 +250,8 @@ fn pnpm_version(package: &Package) -> String {
     let inferred = match format.trim().trim_matches(['\'', '"']) {
         old if old.starts_with('5') => return "7".to_owned(),
         old if old.starts_with('6') => return "8".to_owned(),
-        _ if lock.starts_with("---") || settings.contains("allowBuilds:") => "11",
+        // Version 11 reads these too, but crashes on Node before 22.13.
+        _ if lock.starts_with("---") || settings.contains("allowBuilds:") => "12",
         _ if has_settings
             || lock.contains("Checksum: sha256-")
             || package.json["pnpm"].get("onlyBuiltDependencies").is_some() =>
@@ -275,8 +276,10 @@ fn yarn_kind(package: &Package, declared_version: Option<&str>) -> Kind {
         (Some(version), _) => version,
         (None, Some(..5)) => "2",
         (None, Some(5..8)) => "3",
-        // Later versions would rewrite this format, which an immutable install refuses.
+        // Later versions would rewrite these formats, which an immutable install refuses.
         (None, Some(8)) => "4.12",
+        (None, Some(9)) => "4.14",
+        (None, Some(10)) => "4.19",
         (None, Some(_)) => "4",
         (None, None) if lock.is_empty() && package.tree.has_file(".yarnrc.yml") => "4",
         (None, None) => return Kind::YarnClassic,

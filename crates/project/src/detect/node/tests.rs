@@ -193,6 +193,10 @@ fn project_selects_package_manager() {
         ("{}", [lock_9, none], "pnpm 9"),
         ("{}", [lock_9, ("pnpm-workspace.yaml", "onlyBuiltDependencies: []")], "pnpm 10"),
         (r#"{"engines":{"pnpm":"11.x"}}"#, [lock_9, none], "pnpm 11"),
+        ("{}", [("pnpm-workspace.yaml", "allowBuilds:\n  a: true"), (".nvmrc", "20")], "pnpm 12"),
+        ("{}", [("yarn.lock", "#\n__metadata:\n  version: 8\n"), none], "yarn 4.12"),
+        ("{}", [("yarn.lock", "#\n__metadata:\n  version: 9\n"), none], "yarn 4.14"),
+        ("{}", [("yarn.lock", "#\n__metadata:\n  version: 10\n"), none], "yarn 4.19"),
         ("{}", [("bun.lock", ""), none], "bun"),
         (r#"{"scripts":{"start":"bun s.ts"}}"#, [none, none], "bun"),
     ] {
