@@ -12,6 +12,7 @@ mod fly;
 mod heroku;
 mod kamal;
 pub(crate) mod limits;
+mod managed;
 pub(crate) mod node;
 mod placeholder;
 mod render;

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use temps_core::model::MAX_JOBS;
+use temps_core::model::{DatabaseEngine, MAX_JOBS};
+use temps_core::names::is_variable_name;
 use temps_schedule::Schedule;
 
 use super::draft::{Draft, process_section};
 use super::files::Repository;
+use super::managed::Offer;
 use super::node::Node;
 use crate::file::DOCKERFILE;
+use crate::names::slugify;
 
 /// Files of the languages whose programs are not at the same paths as after Heroku's build.
 const COMPILED_PROJECTS: [&str; 4] = ["go.mod", "pom.xml", "build.gradle", "build.gradle.kts"];
@@ -30,7 +33,7 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
     let manifest = Node::from(manifest.map_err(|error| format!("{error} of app.json"))?.unwrap_or_default());
     manifest.check_lengths()?;
     let mut draft = Draft::default();
-    draft.set_project_name(manifest["name"].text(), directory);
+    let project = draft.set_project_name(manifest["name"].text(), directory);
     import_variables(&mut draft, &manifest["env"]);
     let commands = parse_procfile(&mut draft, procfile.as_deref().unwrap_or_default())?;
     if commands.is_empty() && ["env", "formation"].iter().all(|key| manifest[key].entries().next().is_none())
@@ -69,10 +72,7 @@ pub(super) fn parse(contents: &str, path: &Path, directory: &Path) -> Result<Dra
         );
     }
     import_jobs(&mut draft, &manifest["cron"]);
-    manifest["addons"].items().iter().for_each(|addon| {
-        let Some(name) = addon.text().or_else(|| addon["plan"].text()) else { return };
-        draft.add_note(format!("The add-on {name} was skipped: run that service yourself, and set its address with `temps secrets set`."));
-    });
+    manifest["addons"].items().iter().for_each(|addon| import_addon(&mut draft, &project, addon));
     manifest["scripts"]["postdeploy"].skip("after the first deployment, run it once with `temps run`");
     let check = manifest["healthchecks"]["web"].items().iter().find(|check| !check["path"].is_null());
     draft.set_some("health", "path", check.and_then(|check| check["path"].text()));
@@ -100,6 +100,26 @@ fn parse_procfile<'a>(draft: &mut Draft, text: &'a str) -> Result<BTreeMap<&'a s
         }
     }
     Ok(commands)
+}
+
+fn import_addon(draft: &mut Draft, project: &str, addon: &Node) {
+    let Some(plan) = addon.text().or_else(|| addon["plan"].text()) else { return };
+    let engine = match plan.split(':').next() {
+        Some("heroku-postgresql") => DatabaseEngine::Postgres,
+        Some("heroku-redis") => DatabaseEngine::Valkey,
+        _ => {
+            return draft.add_note(format!(
+                "The add-on {plan} was skipped: run that service yourself, and set its address with `temps secrets set`."
+            ));
+        }
+    };
+    // Heroku names the variable after the attachment, which is DATABASE or REDIS by default.
+    let variable =
+        addon["as"].parse(|name| Some(format!("{name}_URL")).filter(|name| is_variable_name(name)));
+    let variable = variable.as_deref().unwrap_or(engine.default_variable());
+    let name = slugify(&format!("{project:.28}-{}", variable.trim_end_matches("_URL")));
+    let offer = Offer { engine, name: &name, project, variable, flags: "" }.describe();
+    draft.add_note(format!("The add-on {plan} was skipped. In its place, {offer}"));
 }
 
 /// Imports Dokku's scheduled tasks, which have no names.
@@ -134,4 +154,9 @@ fn import_variables(draft: &mut Draft, variables: &Node) {
         }
     }
     draft.add_variables(values);
+    if variables.entries().next().is_some() {
+        draft.add_note(
+            "Unlike on Heroku, the build does not see the variables of `env`. Put those that it needs in [build]: fixed values under `args`, and the names of secrets under `secrets`.",
+        );
+    }
 }

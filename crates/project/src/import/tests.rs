@@ -9,6 +9,7 @@ mod files;
 mod platforms;
 mod protection;
 mod services;
+mod values;
 
 use std::fs;
 use std::path::Path;

@@ -8,16 +8,17 @@ use super::layout::Group;
 use super::network::Network;
 use super::service::Service;
 use crate::import::draft::Draft;
+use crate::import::managed::Offer;
 
-/// The images that a managed database can replace, with the engine and the flags of `temps databases create`.
+/// The images that a managed database can replace, with the engine and further flags of `temps databases create`.
 const IMAGES: [(&str, DatabaseEngine, &str); 7] = [
     ("postgres", Postgres, ""),
     ("postgresql", Postgres, ""),
     ("pgautoupgrade", Postgres, ""),
     ("pgvector", Postgres, " --extension vector"),
     ("postgis", Postgres, " --extension postgis"),
-    ("redis", Valkey, " --engine valkey"),
-    ("valkey", Valkey, " --engine valkey"),
+    ("redis", Valkey, ""),
+    ("valkey", Valkey, ""),
 ];
 
 /// The database gets the name of the service's project, so the imported links lead to it unchanged. `links` has those of
@@ -31,7 +32,7 @@ pub(super) fn offer_managed(
     let mut taken_variables = BTreeSet::new();
     for group in groups {
         let (service, name) = (group.primary(), &group.project);
-        let Some((_, engine, option)) = IMAGES.iter().find(|(image, ..)| *image == service.image_name) else {
+        let Some((_, engine, flags)) = IMAGES.iter().find(|(image, ..)| *image == service.image_name) else {
             continue;
         };
         let client =
@@ -39,21 +40,16 @@ pub(super) fn offer_managed(
         let client = client.map_or(&groups[0], |(client, _)| client);
         let has_client = client.project != *name && !client.primary().is_supporting();
         let project = if has_client { client.project.as_str() } else { "APPLICATION" };
-        let (product, dumps) = match engine {
-            Postgres => ("PostgreSQL 17", "dumps and SQL scripts"),
-            Valkey => ("Valkey 8", "RDB files"),
-        };
-        let mut command = format!("temps databases create {name} --for {project} --replace{option}");
         let mut variable = engine.default_variable().to_owned();
         // If the project already uses this variable for another database, add the service's name as a suffix,
         // so that one URL does not overwrite the other.
         if !taken_variables.insert((project, variable.clone())) {
             let suffix = service.name.to_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             variable = format!("{variable}_{suffix}");
-            command = format!("{command} --variable {variable}");
         }
+        let offer = Offer { engine: *engine, name, project, variable: &variable, flags }.describe();
         let mut sentences = vec![format!(
-            "{} runs as one container without failover. As an alternative to deploying {name}, get managed {product} with `{command}`. That sets {variable}, with another user and password; `temps databases import` loads {dumps}.",
+            "{} runs as one container without failover. As an alternative to deploying {name}, {offer}",
             service.name
         )];
         let mut outdated = variables_with_url(client, network, service);

@@ -132,3 +132,21 @@ fn procfile_commands_that_need_herokus_build_are_skipped() {
         assert_notes(&imported, &["The command of web was skipped"]);
     }
 }
+
+#[test]
+fn offers_managed_databases_in_place_of_herokus_add_ons() {
+    let app_json = r#"{ "name": "shop", "env": { "MODE": "live" }, "addons": ["heroku-postgresql", "heroku-redis:mini",
+        { "plan": "heroku-postgresql:essential-0", "as": "REPORTS" }, "papertrail"] }"#;
+    let imported = import_files(&[("app.json", app_json), ("Procfile", "web: npm start\n")]);
+    assert_notes(
+        &imported,
+        &[
+            "get managed PostgreSQL 17 with `temps databases create shop-database --for shop --replace`. That sets DATABASE_URL,",
+            "get managed Valkey 8 with `temps databases create shop-redis --for shop --replace --engine valkey`. That sets REDIS_URL,",
+            "create shop-reports --for shop --replace --variable REPORTS_URL`",
+            "The add-on papertrail was skipped: run that service yourself",
+            "the build does not see the variables of `env`",
+        ],
+    );
+    assert_eq!(imported.notes.len(), 5, "{:#?}", imported.notes);
+}
