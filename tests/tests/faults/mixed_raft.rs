@@ -72,11 +72,11 @@ fn join_from_snapshot(cluster: &mut Cluster, index: usize, binary: &Path) -> Res
 
 /// Stops the leader, which is the only node that can vote for `successor`.
 fn hand_over(cluster: &mut Cluster, leader: usize, successor: usize) -> Result {
-    let elections_won = count_in_log(cluster, successor, "become leader")?;
+    let elections_won = count_in_log(cluster, successor, "becomes leader")?;
     let node = &mut cluster.nodes[leader];
     faults::signal(node.server_pid().ok_or_else(|| TestError::new("the leader is down"))?, Signal::SIGTERM)?;
     wait::until("the leader to exit", DEPLOY_TIMEOUT, || !node.is_up())?;
-    check_eq!(count_in_log(cluster, successor, "become leader")?, elections_won + 1, "elections won");
+    check_eq!(count_in_log(cluster, successor, "becomes leader")?, elections_won + 1, "elections won");
     Ok(())
 }
 
