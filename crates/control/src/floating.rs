@@ -56,13 +56,31 @@ impl Provider {
     async fn assign_via_digitalocean(&self, ip: IpAddr, node: &Node) -> Result<(), String> {
         let base_url = self.api_url("https://api.digitalocean.com/v2");
         let server = self.server_id(&base_url, "droplets", node).await?;
-        let url = format!("{base_url}/reserved_ips/{ip}");
-        let mut request = Some(json!({ "type": "assign", "droplet_id": server }));
-        while self.call(&url, None).await?["reserved_ip"]["droplet"]["id"] != server {
-            match request.take() {
-                Some(body) => drop(self.call(&format!("{url}/actions"), Some(body)).await?),
-                None => sleep(POLL_INTERVAL).await,
+        let (collection, field) =
+            if ip.is_ipv4() { ("reserved_ips", "reserved_ip") } else { ("reserved_ipv6", "reserved_ipv6") };
+        let url = format!("{base_url}/{collection}/{ip}");
+        // Only an IPv4 address lists its own actions.
+        let actions_url = format!("{}/actions", if ip.is_ipv4() { &url } else { &base_url });
+        let mut action_id = None;
+        while self.call(&url, None).await?[field]["droplet"]["id"] != server {
+            let response = match &action_id {
+                None => {
+                    let body = json!({ "type": "assign", "droplet_id": server });
+                    self.call(&format!("{url}/actions"), Some(body)).await?
+                }
+                Some(id) => {
+                    sleep(POLL_INTERVAL).await;
+                    self.call(&format!("{actions_url}/{id}"), None).await?
+                }
+            };
+            let action = &response["action"];
+            if action["status"] == "errored" {
+                return Err(format!(
+                    "the action {} that assigns {ip} to droplet {server} failed",
+                    action["id"]
+                ));
             }
+            action_id = Some(action["id"].clone());
         }
         Ok(())
     }

@@ -59,33 +59,50 @@ async fn assigns_hetzner_floating_ip() {
 
 #[tokio::test]
 async fn assigns_digitalocean_reserved_ip() {
-    let assigned_droplet = AtomicU64::new(0);
-    let mock = MockHttpServer::start(move |request, _| {
-        let response = match (request, assigned_droplet.load(Ordering::SeqCst)) {
-            ("GET /droplets?name=n1", _) => json!({ "droplets": [{ "id": 5 }] }),
-            ("GET /droplets?name=twin", _) => json!({ "droplets": [{ "id": 1 }, { "id": 2 }] }),
-            ("GET /reserved_ips/192.0.2.9", 0) => json!({ "reserved_ip": { "droplet": null } }),
-            ("GET /reserved_ips/192.0.2.9", id) => json!({ "reserved_ip": { "droplet": { "id": id } } }),
-            ("POST /reserved_ips/192.0.2.9/actions", _) => json!(assigned_droplet.swap(5, Ordering::SeqCst)),
-            _ => return (404, json!({ "message": "not found" }).to_string()),
-        };
-        (200, response.to_string())
-    })
-    .await;
-    let (provider, mut node) =
-        (Provider::with_settings("digitalocean", &[("token", "t"), ("url", &mock.url)]), test_node().await);
-    let ip = "192.0.2.9".parse().unwrap();
-    provider.assign_floating_ip(ip, &node).await.unwrap();
-    let body: Value = serde_json::from_str(&post_requests(&mock)[0].1).unwrap();
-    assert_eq!(body, json!({ "type": "assign", "droplet_id": 5 }));
-    node.name = "twin".to_owned();
-    assert!(
-        provider
-            .assign_floating_ip(ip, &node)
-            .await
-            .unwrap_err()
-            .contains("set `server_id` under `[labels]`")
-    );
+    for (ip, path, field, action_path) in [
+        ("192.0.2.9", "/reserved_ips/192.0.2.9", "reserved_ip", "/reserved_ips/192.0.2.9/actions/7"),
+        ("2001:db8::9", "/reserved_ipv6/2001:db8::9", "reserved_ipv6", "/actions/7"),
+    ] {
+        let (assigned, requested) = (AtomicU64::new(4), AtomicU64::new(0));
+        // An action is still in progress when it is returned. It then succeeds only for droplet 5.
+        let mock = MockHttpServer::start(move |request, body| {
+            let action = |status: &str| json!({ "action": { "id": 7, "status": status } });
+            let response = match request.split_once(' ').unwrap() {
+                ("GET", "/droplets?name=n1") => json!({ "droplets": [{ "id": 5 }] }),
+                ("GET", "/droplets?name=broken") => json!({ "droplets": [{ "id": 6 }] }),
+                ("GET", "/droplets?name=twin") => json!({ "droplets": [{ "id": 1 }, { "id": 2 }] }),
+                ("GET", target) if target == path => {
+                    json!({ field: { "droplet": { "id": assigned.load(Ordering::SeqCst) } } })
+                }
+                ("POST", target) if target == format!("{path}/actions") => {
+                    let body: Value = serde_json::from_str(body).unwrap();
+                    requested.store(body["droplet_id"].as_u64().unwrap(), Ordering::SeqCst);
+                    action("in-progress")
+                }
+                ("GET", target) if target == action_path && requested.load(Ordering::SeqCst) == 5 => {
+                    assigned.store(5, Ordering::SeqCst);
+                    action("completed")
+                }
+                ("GET", target) if target == action_path => action("errored"),
+                _ => return (404, json!({ "message": "not found" }).to_string()),
+            };
+            (200, response.to_string())
+        })
+        .await;
+        let provider = Provider::with_settings("digitalocean", &[("token", "t"), ("url", &mock.url)]);
+        let (ip, mut node) = (ip.parse().unwrap(), test_node().await);
+        for _ in 0..2 {
+            provider.assign_floating_ip(ip, &node).await.unwrap();
+        }
+        let body = json!({ "type": "assign", "droplet_id": 5 }).to_string();
+        assert_eq!(post_requests(&mock), [(format!("POST {path}/actions"), body)]);
+        node.name = "broken".to_owned();
+        let error = provider.assign_floating_ip(ip, &node).await.unwrap_err();
+        assert_eq!(error, format!("the action 7 that assigns {ip} to droplet 6 failed"));
+        node.name = "twin".to_owned();
+        let error = provider.assign_floating_ip(ip, &node).await.unwrap_err();
+        assert!(error.contains("set `server_id` under `[labels]`"), "{error}");
+    }
 }
 
 #[tokio::test]

@@ -123,18 +123,25 @@ async fn sync_helper(
 
 fn helper_config(state: &ClusterState, node: NodeId) -> HelperConfig {
     let addresses = state.addresses.iter().filter_map(|(name, address)| {
+        let ip = name.parse().ok()?;
         let desired = match &address.method {
             AddressMethod::Virtual { interface } => {
                 DesiredAddress::Virtual { interface: interface.clone(), hold: address.nodes.contains(&node) }
             }
-            // Only Hetzner needs the floating IP configured locally. Other providers use NAT, or the user's
-            // program configures the IP.
-            AddressMethod::Floating(provider) if provider.name == "hetzner" => DesiredAddress::Floating,
+            AddressMethod::Floating(provider) if needs_local_address(&provider.name, ip) => {
+                DesiredAddress::Floating
+            }
             AddressMethod::Floating(_) | AddressMethod::Dns(_) | AddressMethod::Balancer => return None,
         };
-        Some((name.parse().ok()?, desired))
+        Some((ip, desired))
     });
     HelperConfig { addresses: addresses.collect(), confirmed: false }
+}
+
+/// Whether a machine must have the floating IP on an interface. DigitalOcean translates IPv4 addresses, and a user's
+/// program configures the IP itself.
+fn needs_local_address(provider: &str, ip: IpAddr) -> bool {
+    provider == "hetzner" || provider == "digitalocean" && ip.is_ipv6()
 }
 
 fn describe_missing_floating_ip(state: &ClusterState, node: NodeId) -> Option<String> {
@@ -191,4 +198,20 @@ fn pending_updates(
         }
     }
     updates
+}
+
+#[cfg(test)]
+mod tests {
+    use super::needs_local_address;
+
+    #[test]
+    fn configures_the_floating_ips_that_arrive_untranslated() {
+        let needs = |provider| {
+            ["192.0.2.9", "2001:db8::9"].map(|ip| needs_local_address(provider, ip.parse().unwrap()))
+        };
+        assert_eq!(
+            ["hetzner", "digitalocean", "command"].map(needs),
+            [[true, true], [false, true], [false, false]]
+        );
+    }
 }

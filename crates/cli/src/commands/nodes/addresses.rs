@@ -83,7 +83,7 @@ pub(super) struct MethodArgs {
 }
 
 const ADD_HELP: &str = "Point your domains at this address. The address fails over when a machine fails, is drained or reboots.\n\
-    If you use `--virtual` or `--floating hetzner`, run `systemctl enable --now temps-address` on each machine.\n\n\
+    For `--virtual`, `--floating hetzner` and IPv6 at DigitalOcean, run `systemctl enable --now temps-address` on each machine.\n\n\
     Examples:\n  temps cluster address add 192.0.2.10 --virtual\n  \
     temps cluster address add 203.0.113.7 --floating hetzner --settings-file hetzner.txt\n  \
     temps cluster address add lb.example.com --dns cloudflare --settings-file cloudflare.txt\n  \
