@@ -51,11 +51,21 @@ pub fn decode(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
     Ok(if text.contains('\n') { text } else { text.replace('\r', "\n") })
 }
 
-/// Decodes a file's bytes, and keeps its line endings.
+/// Decodes one value, such as a password or a key, from a file or standard input.
+///
+/// A single line loses the line breaks at its end, because editors, `echo` and the Enter key add them. A value of
+/// several lines stays as it is: OpenSSH rejects a private key without its final newline.
 ///
 /// # Errors
 /// [`DecodeError`] if the bytes are not text.
-pub fn decode_verbatim(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
+pub fn decode_value(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
+    let text = decode_verbatim(bytes)?;
+    let line = text.trim_end_matches(['\r', '\n']);
+    Ok(if line.contains('\n') { text } else { line.to_owned() })
+}
+
+/// Decodes a file's bytes, and keeps its line endings.
+fn decode_verbatim(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
     String::from_utf8(normalize_encoding(bytes)?).map_err(|e| {
         let valid_prefix = &e.as_bytes()[..e.utf8_error().valid_up_to()];
         DecodeError::InvalidUtf8 { line: 1 + valid_prefix.iter().filter(|byte| **byte == b'\n').count() }
@@ -87,7 +97,23 @@ pub(crate) fn normalize_encoding(bytes: Vec<u8>) -> std::result::Result<Vec<u8>,
 
 #[cfg(test)]
 mod tests {
-    use super::{DecodeError, decode};
+    use super::{DecodeError, decode, decode_value};
+
+    #[test]
+    fn only_a_value_of_one_line_loses_its_line_ending() {
+        for (input, value) in [
+            (" word \n", " word "),
+            ("\u{feff}word\r\n", "word"),
+            ("word\n\n", "word"),
+            ("\n", ""),
+            ("one\ntwo", "one\ntwo"),
+            ("one\ntwo\n", "one\ntwo\n"),
+            ("one\r\ntwo\r\n\r\n", "one\r\ntwo\r\n\r\n"),
+            ("\nword\n", "\nword\n"),
+        ] {
+            assert_eq!(decode_value(input.into()).as_deref(), Ok(value), "{input:?}");
+        }
+    }
 
     #[test]
     fn decodes_all_supported_encodings() {

@@ -1,83 +1,12 @@
-//! Variables, headers and host names reach the application as expected.
+//! Headers and host names reach the application as expected.
 
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, with_cluster};
+use temps_tests::cluster::with_cluster;
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
-
-fn edge_case_variables() -> Vec<(&'static str, String)> {
-    let pem = "-----BEGIN KEY-----\nMIIB/+a=\n-----END KEY-----\n";
-    let long_value: String = "0123456789abcdef".repeat(4096);
-    [
-        ("QUOTES", "a\"b'c"),
-        ("DOLLARS", "$HOME $$ ${X}"),
-        ("TICKS", "`date` \\`"),
-        ("BACKSLASH", "back\\slash\\n"),
-        ("PEM", pem),
-        ("SPACES", "  leading and trailing \t "),
-        ("HASH", "#x"),
-        ("EQUALS", "a=b=c"),
-        ("EMPTY", ""),
-        ("EMOJI", "\u{1f680} ü"),
-        ("CRLF", "one\r\ntwo\r\n"),
-        ("PERCENT", "%s %20"),
-        ("LONG", &long_value),
-    ]
-    .map(|(name, value)| (name, value.to_owned()))
-    .to_vec()
-}
-
-/// Variables from `temps.toml` and from the CLI reach the process unchanged on every node. A rollback
-/// restores the old values.
-#[test]
-#[ignore = "slow"]
-fn variables_arrive_byte_for_byte() -> Result {
-    with_cluster(Backend::Processes, |cluster| {
-        let assignments: Vec<String> =
-            edge_case_variables().iter().map(|(name, value)| format!("TYPED_{name}={value}")).collect();
-        let mut command = vec!["env", "set", "-p", "hello"];
-        command.extend(assignments.iter().map(String::as_str));
-        cluster.deploy_ok(&App::quick("v0")?)?;
-        cluster.cli().text(&command)?;
-        let app = |version: &str, value: Option<&str>| {
-            edge_case_variables().iter().try_fold(App::quick(version)?, |app, (name, original)| {
-                app.env(name, value.unwrap_or(original))
-            })
-        };
-        cluster.deploy_ok(&app("v1", None)?)?;
-        check_variables(cluster)?;
-
-        let names: Vec<String> =
-            edge_case_variables().iter().map(|(name, _)| format!("TYPED_{name}")).collect();
-        let mut command = vec!["env", "rm", "-p", "hello"];
-        command.extend(names.iter().map(String::as_str));
-        cluster.cli().text(&command)?;
-        cluster.deploy_ok(&app("v2", Some("other"))?)?;
-        let page = http_client::get(cluster.nodes[0].config.edge_addr, "hello.localhost", "/env")?;
-        let env: Value = serde_json::from_slice(&page.body)?;
-        check_eq!(env.get("PEM"), Some(&Value::from("other")), "a new release has its own values");
-        check_eq!(env.get("TYPED_PEM"), None, "a removed variable");
-        cluster.cli().text(&["deployments", "rollback", "-p", "hello", "-y"])?;
-        check_variables(cluster)
-    })
-}
-
-fn check_variables(cluster: &Cluster) -> Result {
-    for target in cluster.edges() {
-        let page = http_client::get(target.address, "hello.localhost", "/env")?;
-        let env: Value = serde_json::from_slice(&page.body)?;
-        let env_var = |name: &str| env.get(name).and_then(Value::as_str).map(str::to_owned);
-        for (name, value) in edge_case_variables() {
-            check_eq!(env_var(name), Some(value.clone()), "{name} from temps.toml, through {}", target.name);
-            let cli_value = env_var(&format!("TYPED_{name}"));
-            check_eq!(cli_value, Some(value), "{name} from the CLI, through {}", target.name);
-        }
-    }
-    Ok(())
-}
 
 /// The edge replaces client-supplied forwarding headers with the values it observed.
 #[test]

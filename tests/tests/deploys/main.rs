@@ -27,4 +27,5 @@ mod smoke_test;
 mod sockets;
 mod sources;
 mod strategies;
+mod values;
 mod workers;

@@ -48,8 +48,9 @@ impl RetryField<'_> {
         ["password", "secret", "_key", "url"].iter().any(|marker| self.name.contains(marker))
     }
 
+    /// Whether the field needs a textarea, because an `input` element drops the newlines of what is pasted into it.
     fn is_multiline(&self) -> bool {
-        self.value.contains('\n')
+        self.name == "value" || self.value.contains('\n')
     }
 }
 

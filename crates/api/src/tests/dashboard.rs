@@ -337,6 +337,9 @@ async fn error_page_preserves_form_input() {
         [("word", token), ("name", "a b".to_owned()), ("url", "https://CANARY.example".to_owned())];
     let response = anna_browser.post("/notifications/add", &secret_fields, &[]).await;
     assert!(response.status >= 400 && !response.text.contains("CANARY"), "{}", response.text);
+    let key_fields = [secret_fields[0].clone(), ("private_key", "CANARY\r\nCANARY".to_owned())];
+    let page = anna_browser.post("/domains/add", &key_fields, &[]).await.text;
+    assert!(page.contains("<textarea name=\"private_key\"") && !page.contains("CANARY"), "{page}");
 }
 
 #[tokio::test]

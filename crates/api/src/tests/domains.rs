@@ -118,7 +118,7 @@ async fn certificate_of_a_shared_domain_needs_a_deployer_of_both_projects() {
             ("environment", "production".to_owned()),
             ("name", HOST.to_owned()),
             ("certificate", chain.clone()),
-            ("key", key),
+            ("private_key", key),
         ];
         assert_eq!(browser.post("/domains/add", &fields, &[]).await.status, 303);
         assert_eq!(fixture.chains(), [chain.trim()]);

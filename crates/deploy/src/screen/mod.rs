@@ -16,6 +16,9 @@ pub use terminal::{RawModeGuard, ResizeEvents, enable_escape_codes, leave_raw_mo
 
 use crate::exit::{Code, Failure};
 
+/// Linux silently discards the rest of a longer line that is typed or pasted; see termios(3).
+const MAX_TERMINAL_LINE_BYTES: usize = 4_095;
+
 /// Which of the standard streams are terminals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TtyFlags {
@@ -135,6 +138,9 @@ impl Screen {
     }
 
     /// Reads stdin to the end. If stdin is a terminal, first tells the user how to end the input.
+    ///
+    /// # Errors
+    /// Fails if stdin cannot be read, or if a terminal may have cut a line short.
     pub fn read_input(&mut self) -> io::Result<Vec<u8>> {
         if self.options.is_tty.stdin {
             let keys = if cfg!(windows) { "Ctrl-Z and Enter" } else { "Ctrl-D" };
@@ -145,6 +151,12 @@ impl Screen {
         }
         let mut bytes = Vec::new();
         self.input.read_to_end(&mut bytes)?;
+        let is_cut = |line: &[u8]| line.len() >= MAX_TERMINAL_LINE_BYTES;
+        if self.options.is_tty.stdin && bytes.split(|byte| *byte == b'\n').any(is_cut) {
+            return Err(io::Error::other(format!(
+                "the input may be incomplete, because a terminal cuts a line after {MAX_TERMINAL_LINE_BYTES} bytes; pass it through a pipe or a file"
+            )));
+        }
         Ok(bytes)
     }
 

@@ -125,11 +125,8 @@ impl DockerfileWriter {
         let uid_option = if self.is_unprivileged { format!(",uid={USER_ID}") } else { String::new() };
         let cache_mounts = caches.iter().map(|path| format!("--mount=type=cache,target={path} "));
         let secrets = self.secrets.iter().map(|name| format!("--mount=type=secret,id={name}{uid_option} "));
-        // Export secrets through the shell, because the `env` mount option needs Dockerfile syntax 1.10,
-        // which older engines lack.
-        let exports = self.secrets.iter().filter(|name| is_variable_name(name)).map(|name| {
-            format!("[ ! -f /run/secrets/{name} ] || export {name}=\"$(cat /run/secrets/{name})\"; ")
-        });
+        let exports =
+            self.secrets.iter().filter(|name| is_variable_name(name)).map(|name| export_secret(name));
         let mounts: String = cache_mounts.chain(secrets).collect();
         let command = command.as_ref();
         let script = format!("{}{command}", exports.collect::<String>());
@@ -305,9 +302,29 @@ pub(super) fn split_args(line: &str) -> Option<Vec<&str>> {
     (line.chars().all(is_safe) && words.first().is_some_and(is_program)).then_some(words)
 }
 
+/// Returns shell code that exports a mounted secret. The `env` mount option would need Dockerfile syntax 1.10,
+/// which older engines lack. The dot keeps the shell from removing the value's final newlines.
+fn export_secret(name: &str) -> String {
+    let path = format!("/run/secrets/{name}");
+    format!("[ ! -f {path} ] || {{ {name}=\"$(cat {path} && echo .)\"; export {name}=\"${{{name}%.}}\"; }}; ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::{USE_DEBIAN_ARCHIVE, json_quote, prefix_with_exec, split_args};
+
+    #[test]
+    #[cfg(unix)]
+    fn a_step_reads_a_secret_unchanged() {
+        let directory = tempfile::tempdir().unwrap();
+        let script = super::export_secret("KEY").replace("/run/secrets/", "") + "printenv KEY";
+        for value in ["one\ntwo\n\n", "", " a.", "$HOME `id` \"'\\n *"] {
+            std::fs::write(directory.path().join("KEY"), value).unwrap();
+            let output =
+                std::process::Command::new("sh").args(["-ec", &script]).current_dir(&directory).output();
+            assert_eq!(String::from_utf8(output.unwrap().stdout).unwrap(), format!("{value}\n"));
+        }
+    }
 
     #[test]
     #[cfg(target_os = "linux")]

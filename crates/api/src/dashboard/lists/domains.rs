@@ -107,7 +107,7 @@ pub(in crate::dashboard) async fn update_domains(
     match action.as_str() {
         "add" => {
             let [project, environment] = ["project", "environment"].map(|field| fields.get(field).to_owned());
-            let [certificate, key] = ["certificate", "key"].map(|field| pem_field(&fields, field));
+            let [certificate, key] = ["certificate", "private_key"].map(|field| pem_field(&fields, field));
             let request = AddDomainRequest { project, environment, name: name.clone(), certificate, key };
             let response = Operations::add_domain(&context, caller, request).await?;
             return redirect_with_outcome(

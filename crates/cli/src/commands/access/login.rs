@@ -82,7 +82,7 @@ fn read_token(console: &mut Console, args: &LoginArgs) -> Result<ApiToken, Failu
         Some(path) => (read_file(&console.cwd.join(path))?, Origin::File(path.clone())),
         None => (console.screen.read_input()?, Origin::Flag("stdin")),
     };
-    let text = text_file::decode(bytes).map_err(|_| Failure::usage("the token is not valid text"))?;
+    let text = text_file::decode_value(bytes).map_err(|_| Failure::usage("the token is not valid text"))?;
     connection::parse_token(&text, &origin)
 }
 

@@ -18,6 +18,7 @@ use super::connect::open;
 use super::dumps::{self, STANDARD_STREAM, receive};
 use super::{Console, confirm, versions};
 use crate::commands::deployments::exec::forward_input;
+use crate::commands::projects::secrets::read_secret;
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, escape};
 use crate::settings::ConfirmArgs;
@@ -138,7 +139,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
     }
     let name = if let Some(mut url) = args.from {
         if url == STANDARD_STREAM {
-            url = String::from_utf8_lossy(&console.screen.read_input()?).into_owned();
+            url = read_secret(console, None)?;
         }
         options.url = Some(url);
         "import-url"

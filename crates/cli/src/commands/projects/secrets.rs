@@ -23,7 +23,8 @@ pub enum SecretsCommand {
     /// Set a secret for the next deployment
     #[command(
         after_help = "The value is read from a file or stdin, never from the command line, where other users could see it.\n\
-        A byte-order mark and one trailing newline are removed. With --as-file, the file is stored byte for byte, and may be binary.\n\n\
+        A byte-order mark is removed, and so is the newline after a value of one line. A value of several lines keeps it.\n\
+        With --as-file, the file is stored byte for byte, and may be binary.\n\n\
         Examples:\n  temps secrets set DB_PASSWORD < password.txt\n  \
         temps secrets set tls.key --as-file --file server.key"
     )]
@@ -144,18 +145,13 @@ fn read_variable_secret(
         Failure::usage(escape(&error))
             .help("to use this name, store the secret as a file with --as-file (containers only)")
     })?;
-    let mut value = text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(|_| {
+    let value = text_file::decode_value(read_secret_bytes(console, file)?).map_err(|_| {
         Failure::usage("the value is not text, so it cannot be an environment variable")
             .help("for a container, store it as a file with --as-file")
             .help(format!(
                 "for a local process, encode it, and decode it in the application:  base64 < FILE | temps secrets set {name}"
             ))
     })?;
-    // Editors and `echo` add a trailing newline that is not part of the password.
-    if value.ends_with('\n') {
-        value.pop();
-        value.truncate(value.trim_end_matches('\r').len());
-    }
     env::warn_if_too_large(console, &name, &value);
     Ok(NewSecret { name, value, file: false, base64: false })
 }
@@ -174,12 +170,12 @@ async fn read_file_secret(
     })
 }
 
-/// Reads a password or key from a text file or stdin, without trimming it.
+/// Reads a password or key from a text file or stdin, by the rule of [`text_file::decode_value`].
 pub(in crate::commands) fn read_secret(
     console: &mut Console,
     file: Option<&Path>,
 ) -> Result<String, Failure> {
-    text_file::decode_verbatim(read_secret_bytes(console, file)?).map_err(Failure::usage)
+    text_file::decode_value(read_secret_bytes(console, file)?).map_err(Failure::usage)
 }
 
 /// Reads `file`, or stdin if `file` is `-` or `None`.

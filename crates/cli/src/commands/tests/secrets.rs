@@ -51,7 +51,7 @@ async fn drops_byte_order_mark_and_refuses_empty_secret() {
     assert_eq!(user.run("secrets set KEY --file key.txt").await.code, 0);
     assert_eq!(user.run("secrets set KEY --file key.txt --as-file").await.code, 0);
     let values: Vec<_> = user.cluster().secret_requests.iter().map(|r| r.set[0].value.clone()).collect();
-    assert_eq!(values, ["", "one\r\ntwo", "\u{feff}one\r\ntwo\r\n"]);
+    assert_eq!(values, ["", "one\r\ntwo\r\n", "\u{feff}one\r\ntwo\r\n"]);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use temps_core::model::Topic;
-use temps_project::names;
+use temps_project::{names, text_file};
 use temps_wire::client::Api;
 use temps_wire::proto::add_notification_request::Receiver;
 use temps_wire::proto::{AddNotificationRequest, EmailReceiver, SlackReceiver, WebhookReceiver};
@@ -264,12 +264,11 @@ impl SecretReader<'_> {
             std::fs::read(&path)
                 .map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))?
         };
-        let secret = String::from_utf8(bytes)
+        let secret = text_file::decode_value(bytes)
             .map_err(|_| Failure::usage(format!("the file passed to {flag}-file is not valid UTF-8")))?;
-        let secret = secret.trim_end_matches(['\r', '\n']);
         if secret.is_empty() {
             return Err(Failure::usage(format!("the file passed to {flag}-file is empty")));
         }
-        Ok(Some(secret.to_owned()))
+        Ok(Some(secret))
     }
 }
