@@ -56,6 +56,8 @@ pub struct Cluster {
     backend: Backend,
     /// Whether new machines get disks that lose unsynced writes.
     has_volatile_disks: bool,
+    /// The engine of new machines without volatile disks.
+    dockerd: PathBuf,
 }
 
 impl Cluster {

@@ -30,6 +30,7 @@ use temps_core::model::{Artifact, BuildOptions, DeploymentId, Millis, NodeId, Re
 use temps_core::nodes::assignment::BuildTask;
 use temps_core::text;
 
+pub(crate) use buildkit::fetch_base_layers;
 pub use log::BuildLogs;
 pub use nextjs::ClusterKeys;
 

@@ -15,7 +15,8 @@ pub(crate) mod drain;
 mod error_lines;
 pub(crate) mod facts;
 mod failing_requests;
-pub(crate) mod lease;
+pub(crate) mod full_disk;
+mod lease;
 mod listing;
 mod mtime;
 mod node_monitor;
@@ -239,7 +240,10 @@ impl Reconciler {
             Event::Removed(id, result) => self.on_removed(id, result),
             Event::Fetched(digest, result) => self.on_fetched(&digest, result),
             Event::Storing(deployment, image) => self.builds.on_storing(deployment, image),
-            Event::Built(deployment, result) => self.builds.on_built(deployment, result),
+            Event::Built(deployment, result) => {
+                let result = result.map_err(|error| self.explain_build_error(deployment, error));
+                self.builds.on_built(deployment, result);
+            }
             Event::AssetsCollected(id, archive_result) => {
                 self.archives.on_assets_collected(id, archive_result)
             }

@@ -124,6 +124,9 @@ pub enum StartError {
     /// The runtime is temporarily unavailable. The application is not at fault, so the caller should retry.
     #[error("{0}")]
     Unavailable(String),
+    /// The node's disk has too little free space. The application is not at fault.
+    #[error("{0}")]
+    NoSpace(String),
     /// Files could not be prepared.
     #[error(transparent)]
     Io(#[from] io::Error),

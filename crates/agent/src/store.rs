@@ -76,6 +76,14 @@ pub enum StoreError {
     Io(#[from] io::Error),
 }
 
+impl StoreError {
+    pub(crate) fn is_lack_of_space(&self) -> bool {
+        let Self::Io(error) = self else { return matches!(self, Self::InsufficientSpace(_)) };
+        error.kind() == io::ErrorKind::StorageFull
+            || error.get_ref().is_some_and(|inner| inner.is::<InsufficientSpace>())
+    }
+}
+
 /// A node's local artifact store.
 #[derive(Debug)]
 pub struct Store {

@@ -8,7 +8,9 @@ use super::node::{self, Node, NodeHost};
 use super::{Cluster, START_TIMEOUT, in_parallel};
 use crate::clients::failures;
 use crate::error::{Context, Result, TestError};
-use crate::machine::{Disk, Machine, Switch, check_netns_supported, leftovers, share_layers};
+use crate::machine::{
+    DOCKERD, Disk, Machine, Switch, check_netns_supported, leftovers, newest_dockerd, share_layers,
+};
 use crate::{paths, wait};
 
 /// How long a silent node is still considered alive. Tests that wait for a lease to expire use a shorter
@@ -121,6 +123,24 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts `n` machines whose engines use the containerd image store, with `disk_bytes` of storage if that is set.
+    ///
+    /// # Errors
+    /// Fails if that engine cannot be installed, or the cluster does not form.
+    pub fn start_with_containerd_store(n: usize, disk_bytes: Option<u64>) -> Result<Self> {
+        let mut cluster = Self::empty(Backend::Docker)?;
+        cluster.dockerd = newest_dockerd()?;
+        cluster.nodes =
+            in_parallel(1..=n, |i| cluster.prepare_node(&format!("n{i}"), DEFAULT_LEASE, disk_bytes))?;
+        let status = cluster.engine(0)?.run_client(&["info", "--format", "{{.DriverStatus}}"])?;
+        crate::check!(
+            status.contains("io.containerd.snapshotter"),
+            "the engine has another image store: {status}"
+        );
+        cluster.bootstrap_and_join()?;
+        Ok(cluster)
+    }
+
     /// Starts a single node with one disk for all of its data, whose containers and builds share `memory_bytes`.
     ///
     /// # Errors
@@ -214,6 +234,7 @@ impl Cluster {
             switch,
             backend,
             has_volatile_disks: false,
+            dockerd: DOCKERD.into(),
         })
     }
 
@@ -241,7 +262,7 @@ impl Cluster {
                 let machine = if self.has_volatile_disks {
                     Machine::start_with_volatile_disk(switch, &engine_dir, &self.root.join(name), disk_bytes)?
                 } else {
-                    Machine::start_with_disk(switch, &engine_dir, disk_bytes)?
+                    Machine::start_with_engine(switch, &engine_dir, &self.dockerd, disk_bytes)?
                 };
                 (node::config_for_ip(machine.address(), lease), NodeHost::Machine(machine))
             }

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use bollard::Docker;
 use bollard::models::{NetworkCreateRequest, VolumeCreateRequest};
 use bollard::query_parameters::{
     BuildImageOptionsBuilder, InspectContainerOptionsBuilder, InspectImageOptions,
@@ -10,7 +12,6 @@ use bollard::query_parameters::{
     PushImageOptionsBuilder, RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder,
     StopContainerOptionsBuilder, TagImageOptionsBuilder,
 };
-use bollard::{ClientVersion, Docker};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use serde_json::Value;
@@ -18,10 +19,7 @@ use serde_json::Value;
 use super::Engine;
 use crate::error::{Context, Result, TestError};
 
-/// The API version of Debian's Docker engine.
-const API_VERSION: ClientVersion = ClientVersion { major_version: 1, minor_version: 41 };
-
-const TIMEOUT_SECS: u64 = 60;
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Engine {
     /// Makes an API call on a new connection and waits for the result.
@@ -33,9 +31,9 @@ impl Engine {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let socket = self.socket();
         runtime.block_on(async {
-            let docker = Docker::connect_with_unix(&socket.to_string_lossy(), TIMEOUT_SECS, &API_VERSION)
-                .context(operation)?;
-            request(docker).await.context(operation)
+            let docker =
+                Docker::connect_with_host(&format!("unix://{}", socket.display())).context(operation)?;
+            request(docker.with_timeout(TIMEOUT)).await.context(operation)
         })
     }
 

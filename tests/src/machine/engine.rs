@@ -6,16 +6,19 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
 use super::memory::MemoryLimit;
-use super::{net, run, unmount_under};
+use super::{capture_stdout, net, run, unmount_under};
 use crate::error::{Context, Result, TestError};
 use crate::faults;
 use crate::wait;
+
+/// The engine that is installed on this machine.
+pub(crate) const DOCKERD: &str = "dockerd";
 
 /// Time allowed for an engine to respond after it starts, on a busy host.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,6 +31,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Engine {
     namespace: String,
     dir: PathBuf,
+    /// The `dockerd` program.
+    pub(super) program: PathBuf,
     process: Option<Child>,
     pub(super) memory_limit: Option<MemoryLimit>,
     /// The content of `daemon.json` at the next start.
@@ -37,7 +42,8 @@ pub struct Engine {
 impl Engine {
     pub(super) fn new(namespace: &str, dir: PathBuf) -> Self {
         let settings = serde_json::json!({ "live-restore": true });
-        Self { namespace: namespace.to_owned(), dir, process: None, memory_limit: None, settings }
+        let program = DOCKERD.into();
+        Self { namespace: namespace.to_owned(), dir, program, process: None, memory_limit: None, settings }
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -111,7 +117,7 @@ impl Engine {
         let config_file = self.dir.join("daemon.json");
         fs::write(&config_file, self.settings.to_string())?;
         let log: File = OpenOptions::new().create(true).append(true).open(self.log_path())?;
-        let mut command = net::command_in_namespace(&self.namespace, "dockerd");
+        let mut command = net::command_in_namespace(&self.namespace, &self.program);
         command
             .arg("--config-file")
             .arg(config_file)
@@ -214,6 +220,12 @@ impl Engine {
         force_cleanup(&self.dir)?;
         stop_result
     }
+}
+
+/// Returns the `dockerd` of an engine with the containerd image store, and installs that engine if it is missing.
+pub(crate) fn newest_dockerd() -> Result<PathBuf> {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("runner/newest-engine");
+    Ok(capture_stdout(Command::new(script), "tests/runner/newest-engine")?.trim().into())
 }
 
 /// Sends `GET /_ping` and returns the start of the response.

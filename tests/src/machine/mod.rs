@@ -30,6 +30,7 @@ use crate::error::{Context, Result, TestError};
 pub use self::containers::Container;
 pub use self::disk::Disk;
 pub use self::engine::Engine;
+pub(crate) use self::engine::{DOCKERD, newest_dockerd};
 pub(crate) use self::layers::share_layers;
 pub use self::net::command_in_namespace;
 pub use self::net::{NetNamespace, Switch};
@@ -53,14 +54,20 @@ pub struct Machine {
 impl Machine {
     /// Connects a machine to the switch and starts its engine, which keeps its files under `dir`.
     pub fn start(switch: &Switch, dir: &Path) -> Result<Self> {
-        Self::start_with_disk(switch, dir, None)
+        Self::start_with_engine(switch, dir, Path::new(DOCKERD), None)
     }
 
-    /// Like [`Machine::start`], but if `disk_bytes` is set, stores images and containers on a tmpfs of that
-    /// size.
-    pub fn start_with_disk(switch: &Switch, dir: &Path, disk_bytes: Option<u64>) -> Result<Self> {
+    /// Like [`Machine::start`], but runs the program `dockerd`. If `disk_bytes` is set, stores images and containers
+    /// on a tmpfs of that size.
+    pub fn start_with_engine(
+        switch: &Switch,
+        dir: &Path,
+        dockerd: &Path,
+        disk_bytes: Option<u64>,
+    ) -> Result<Self> {
         let netns = switch.attach_namespace()?;
-        let engine = Engine::new(netns.name(), dir.to_owned());
+        let mut engine = Engine::new(netns.name(), dir.to_owned());
+        dockerd.clone_into(&mut engine.program);
         if let Some(disk_bytes) = disk_bytes {
             fs::create_dir_all(engine.data_dir())?;
             let size = format!("size={disk_bytes}");

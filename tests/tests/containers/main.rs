@@ -9,6 +9,7 @@ mod disk;
 mod doctor;
 mod failed_releases;
 mod firewall;
+mod image_store;
 mod images;
 mod import;
 mod isolation;

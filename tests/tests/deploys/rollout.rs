@@ -58,6 +58,15 @@ fn deploy_and_rollback_under_load_drop_no_requests() -> Result {
 #[test]
 #[ignore = "needs Docker"]
 fn deploy_and_rollback_under_load_drop_no_requests_on_containers() -> Result {
+    let mut cluster = Cluster::start_with_containerd_store(3, None)?;
+    deploy_and_roll_back(&mut cluster)?;
+    cluster.heal()?;
+    cluster.close()
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn deploy_and_rollback_under_load_drop_no_requests_with_the_classic_store_on_containers() -> Result {
     with_cluster(Backend::Docker, deploy_and_roll_back)
 }
 

@@ -2,6 +2,7 @@
 //! the same API endpoint as the legacy builder, runs steps in parallel, and supports `RUN --mount`, `COPY
 //! --chmod` and, since Docker 23, heredocs.
 
+mod base_layers;
 mod context_server;
 mod progress;
 mod session;
@@ -27,8 +28,9 @@ use crate::http_client;
 use crate::images::ImageManager;
 use crate::runtime::docker::Engine;
 
-use context_server::ContextServer;
+use context_server::{ChunkStream, ContextServer};
 
+pub(crate) use self::base_layers::fetch_base_layers;
 pub(super) use self::session::{Session, SessionCredentials};
 
 /// Maximum length of one line of the engine's response. A line can carry a chunk of a build step's output.
@@ -108,28 +110,48 @@ pub(super) async fn build(
     context: BuildContext,
     log: &mut BuildLog,
 ) -> Result<(), Error> {
+    let (server, chunks) = if build_request.remote_context {
+        (Some(context_server::serve(context.chunks).await?), futures_util::stream::empty().boxed())
+    } else {
+        (None, context.chunks)
+    };
+    let uri = build_request.uri(session, server.as_ref())?;
+    let mut progress = ProgressParser::new(images);
+    let on_line = |line: ResponseLine| {
+        match line.id.as_str() {
+            "moby.buildkit.trace" => progress
+                .handle_message(line.aux.as_str().unwrap_or_default(), log)
+                .map_err(|error| Error::DockerStreamError { error })?,
+            "moby.image.id" => log.steps.set_buildkit_image(line.aux["ID"].as_str().unwrap_or_default()),
+            _ => {}
+        }
+        Ok(())
+    };
+    send_build(engine, &uri, chunks, on_line).await
+}
+
+/// Requests a build, and passes each line of the response to `on_line`.
+async fn send_build(
+    engine: &Engine,
+    uri: &str,
+    chunks: ChunkStream,
+    on_line: impl FnMut(ResponseLine) -> Result<(), Error>,
+) -> Result<(), Error> {
     let (mut sender, connection) = engine.open_connection(None).await?;
     // Dropping this future closes the connection, which makes the engine cancel the build.
     let request_future = async {
-        let (server, chunks) = if build_request.remote_context {
-            (Some(context_server::serve(context.chunks).await?), futures_util::stream::empty().boxed())
-        } else {
-            (None, context.chunks)
-        };
-        let chunks = chunks.map(|chunk| chunk.map(Frame::data));
-        let uri = build_request.uri(session, server.as_ref())?;
         let request = engine
-            .new_request(Method::POST, &uri)
+            .new_request(Method::POST, uri)
             .await
             .map_err(io::Error::from)?
             .header("content-type", "application/x-tar")
-            .body(StreamBody::new(chunks))
+            .body(StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))))
             .map_err(io_error)?;
         let response = sender.send_request(request).await.map_err(io_error)?;
         if !response.status().is_success() {
             return Err(response_error(response).await);
         }
-        read_progress(response, ProgressParser::new(images), log).await
+        read_progress(response, on_line).await
     };
     http_client::drive(connection, request_future).await
 }
@@ -146,8 +168,7 @@ async fn response_error(response: Response<hyper::body::Incoming>) -> Error {
 
 async fn read_progress(
     response: Response<hyper::body::Incoming>,
-    mut progress: ProgressParser<'_>,
-    log: &mut BuildLog,
+    mut on_line: impl FnMut(ResponseLine) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut body = response.into_body();
     let mut buf = Vec::new();
@@ -156,16 +177,16 @@ async fn read_progress(
         buf.extend_from_slice(&data);
         while let Some(end) = buf.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = buf.drain(..=end).collect();
-            handle_line(&line, &mut progress, log)?;
+            handle_line(&line, &mut on_line)?;
         }
         if buf.len() > MAX_LINE_BYTES {
             return Err(io_error("a line in the engine's response is too long"));
         }
     }
-    handle_line(&buf, &mut progress, log)
+    handle_line(&buf, on_line)
 }
 
-fn handle_line(line: &[u8], progress: &mut ProgressParser<'_>, log: &mut BuildLog) -> Result<(), Error> {
+fn handle_line(line: &[u8], mut on_line: impl FnMut(ResponseLine) -> Result<(), Error>) -> Result<(), Error> {
     if line.iter().all(u8::is_ascii_whitespace) {
         return Ok(());
     }
@@ -173,14 +194,7 @@ fn handle_line(line: &[u8], progress: &mut ProgressParser<'_>, log: &mut BuildLo
     if let Some(error) = line.error_message() {
         return Err(Error::DockerStreamError { error });
     }
-    match line.id.as_str() {
-        "moby.buildkit.trace" => progress
-            .handle_message(line.aux.as_str().unwrap_or_default(), log)
-            .map_err(|error| Error::DockerStreamError { error })?,
-        "moby.image.id" => log.steps.set_buildkit_image(line.aux["ID"].as_str().unwrap_or_default()),
-        _ => {}
-    }
-    Ok(())
+    on_line(line)
 }
 
 fn io_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {

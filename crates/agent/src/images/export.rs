@@ -9,7 +9,7 @@ use temps_core::model::{Artifact, ArtifactKind, DEFAULT_ARCH};
 use temps_core::text;
 
 use super::blobs::Blobs;
-use super::find::is_real_name;
+use super::find::has_name;
 use super::method::Method;
 use super::{CLUSTER_LABEL, ImageManager, archive};
 use crate::build::OnBuilt;
@@ -75,10 +75,18 @@ impl ImageManager {
         if let Some(original) = archive::original_id(&details) {
             return Err(ExportError::Patched(original.clone()));
         }
+        if details.root_fs.is_none() {
+            return Err(ExportError::Failed("the engine lacks some of its layers".to_owned()));
+        }
         let layers = archive::inspected_layers(&details);
         let blobs = self.open_blobs(id, &layers).await?;
         let known_sizes: Vec<_> = layers.iter().filter_map(|layer| blobs.size_of(layer)).collect();
-        let size = details.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default();
+        // This is what the engine must pack and stage. Containerd keeps the packed layers and sends them as they are,
+        // and the store checks its free space for each chunk.
+        let size = match self.uses_containerd().await {
+            true => 0,
+            false => details.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default(),
+        };
         let new_size = size.saturating_sub(known_sizes.iter().sum());
         self.store.check_space(new_size)?;
         let image_architecture =
@@ -133,9 +141,7 @@ impl ImageManager {
     /// deletes the image, which must not happen to an operator's.
     async fn can_push(&self, image: &ImageInspect) -> bool {
         let is_ours = archive::label(image, CLUSTER_LABEL) == Some(&self.cluster);
-        let has_name =
-            image.repo_tags.iter().chain(&image.repo_digests).flatten().any(|name| is_real_name(name));
-        (is_ours || has_name)
+        (is_ours || has_name(image))
             && matches!(Limitation::detect(&self.engine).await, Ok(None | Some(Limitation::Selinux)))
     }
 

@@ -1,23 +1,13 @@
 //! Resolves image references on this node, and pulls the images if requested.
 
-use std::time::Duration;
-
 use bollard::models::ImageInspect;
-use bollard::query_parameters::CreateImageOptions;
-use futures_util::StreamExt;
 use temps_core::model::ArtifactKind;
-use tokio::time::timeout;
 
 use super::unsynced::{Operation, Pull};
-use super::{
-    FailedPulls, ImageManager, archive, classify_error, is_internal_image, is_unavailable,
-    long_timeout_client,
-};
+use super::{FailedPulls, ImageManager, archive, is_internal_image};
 use crate::runtime::docker::EngineError;
 use crate::store::{is_digest, is_image_id};
 
-/// A pull fails if it makes no progress for this long.
-const PULL_STALL_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_REFERENCE_BYTES: usize = 512;
 /// Prefix of the names that containerd gives to unnamed images.
 const DANGLING_PREFIX: &str = "moby-dangling@";
@@ -84,6 +74,18 @@ impl ImageManager {
     /// # Errors
     /// See [`FindError`].
     pub async fn find(&self, reference: &str, pull: bool) -> Result<FoundImage, FindError> {
+        let mut image = self.resolve(reference, pull).await?;
+        if image.named
+            && let Err(reason) = self.fetch_skipped_layers(&image.id).await?
+        {
+            // Some engines can export the image anyway, if the store has the missing layers.
+            let warning = format!("some layers of {reference} could not be pulled ({reason})");
+            image.warning.get_or_insert(warning);
+        }
+        Ok(image)
+    }
+
+    async fn resolve(&self, reference: &str, pull: bool) -> Result<FoundImage, FindError> {
         let parsed_reference =
             parse_reference(reference).ok_or_else(|| FindError::InvalidReference(reference.to_owned()))?;
         self.repair(FailedPulls::Skip).await?;
@@ -187,50 +189,15 @@ impl ImageManager {
         let result = self.write_durably(Operation::Pull(pull), self.request_pull(reference)).await;
         result.unwrap_or_else(|error| Ok(Err(format!("the pull cannot be recorded: {error}"))))
     }
-
-    /// Like [`Self::pull`], but does not record the pull for repair after a power loss.
-    pub(super) async fn request_pull(&self, reference: &str) -> Result<Result<(), String>, EngineError> {
-        let Some(
-            ImageReference::Tag { repository, tag } | ImageReference::Digest { repository, digest: tag },
-        ) = parse_reference(reference)
-        else {
-            return Ok(Err(format!("{reference} names no repository")));
-        };
-        let options = CreateImageOptions {
-            from_image: Some(repository.to_owned()),
-            tag: Some(tag.to_owned()),
-            ..CreateImageOptions::default()
-        };
-        let docker = long_timeout_client(&self.engine).await?;
-        let mut progress = docker.create_image(Some(options), None, self.logins().for_repository(repository));
-        loop {
-            match timeout(PULL_STALL_TIMEOUT, progress.next()).await {
-                Ok(None) => return Ok(Ok(())),
-                Ok(Some(Ok(_))) => {}
-                Ok(Some(Err(error))) => {
-                    return match classify_error(&self.engine, error) {
-                        error if is_unavailable(&error) => Err(error),
-                        EngineError::NotFound(reason)
-                        | EngineError::Conflict(reason)
-                        | EngineError::Refused(reason) => Ok(Err(reason)),
-                        other => Ok(Err(other.to_string())),
-                    };
-                }
-                Err(_) => {
-                    self.engine.ping().await?;
-                    return Ok(Err(format!(
-                        "the registry did not respond for {}s",
-                        PULL_STALL_TIMEOUT.as_secs()
-                    )));
-                }
-            }
-        }
-    }
 }
 
 /// Whether `name` is more than an engine's placeholder for an unnamed image.
 pub(super) fn is_real_name(name: &str) -> bool {
     !name.starts_with('<') && !name.starts_with(DANGLING_PREFIX)
+}
+
+pub(super) fn has_name(image: &ImageInspect) -> bool {
+    image.repo_tags.iter().chain(&image.repo_digests).flatten().any(|name| is_real_name(name))
 }
 
 fn not_found(reference: &str, reason: &str) -> FindError {

@@ -8,6 +8,7 @@ use bollard::models::BuildInfo;
 use bollard::query_parameters::ImportImageOptions;
 use futures_util::TryStreamExt;
 use temps_core::model::{Artifact, ArtifactKind};
+use temps_core::nodes::disk::ENGINE_COPIES;
 use temps_core::text::docker::DockerMessage;
 
 use super::archive::BlobImage;
@@ -169,7 +170,8 @@ impl ImageManager {
     async fn load(&self, image: Arc<PinnedImage>, digest: &str, reuse: Reuse) -> Result<(), StartError> {
         let patch_bytes = reuse.patch.as_ref().map_or(0, |(blob, _)| blob.size);
         let bytes = image.sent_entries(&reuse).fold(patch_bytes, |sum, entry| entry.size.saturating_add(sum));
-        self.check_engine_space(bytes).await.map_err(|error| StartError::Unavailable(error.to_string()))?;
+        let space = self.check_engine_space(bytes.saturating_mul(ENGINE_COPIES)).await;
+        space.map_err(|error| StartError::NoSpace(error.to_string()))?;
         let docker = long_timeout_client(&self.engine).await.map_err(start_error)?;
         let tag = self.tag_for(digest);
         let uses_containerd = self.uses_containerd().await;
@@ -192,7 +194,7 @@ impl ImageManager {
 }
 
 /// An engine with containerd keeps an image that it cannot unpack, and reports that as ordinary output.
-async fn check_unpacked(output: BuildInfo) -> Result<(), Error> {
+pub(super) async fn check_unpacked(output: BuildInfo) -> Result<(), Error> {
     let error = output.stream.filter(|line| DockerMessage::UnpackFailed.matches(line));
     error.map_or(Ok(()), |error| Err(Error::DockerStreamError { error }))
 }
@@ -202,7 +204,7 @@ fn start_error(error: EngineError) -> StartError {
     match error {
         EngineError::Unavailable { .. } => StartError::Unavailable(reason),
         _ if DockerMessage::DiskFull.matches(&reason) => {
-            StartError::Unavailable(format!("no space on this node: {reason}"))
+            StartError::NoSpace(format!("no space on this node: {reason}"))
         }
         EngineError::NotFound(_) | EngineError::Conflict(_) | EngineError::Refused(_) => {
             StartError::Failed(format!("the engine rejected the image: {reason}"))

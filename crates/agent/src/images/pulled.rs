@@ -18,7 +18,7 @@ use temps_ledger::wall_clock;
 use tokio::sync::Mutex;
 
 use super::ImageManager;
-use super::find::FindError;
+use super::find::{FindError, has_name};
 use crate::files;
 use crate::runtime::docker::EngineError;
 
@@ -226,15 +226,30 @@ impl ImageManager {
     /// image or because the repository still has a tag.
     async fn remove_image_name(&self, pull: &PullRecord) -> Result<bool, EngineError> {
         let image = self.inspect(&pull.name).await?;
-        let Some(image) = image.filter(|image| image.id.as_ref() == Some(&pull.id)) else { return Ok(true) };
+        let Some(image) = image.filter(|image| image.id.as_ref() == Some(&pull.id)) else {
+            return self.remove_if_unnamed(&pull.id).await;
+        };
         // Some engines also remove a repository's tags when its digest is removed.
         let in_same_repository = |tag: &String| repository_of(tag) == repository_of(&pull.name);
         if pull.name.contains('@') && image.repo_tags.iter().flatten().any(in_same_repository) {
             return Ok(false);
         }
-        match self.remove(&pull.name).await {
+        self.remove_unless_in_use(&pull.name).await
+    }
+
+    /// Removes an image that has lost its names. With containerd, a repository digest is no name of its own, and
+    /// vanishes when the tag moves to another image. Returns `false` if a container uses the image.
+    async fn remove_if_unnamed(&self, id: &str) -> Result<bool, EngineError> {
+        match self.inspect(id).await? {
+            Some(image) if !has_name(&image) => self.remove_unless_in_use(id).await,
+            Some(_) | None => Ok(true),
+        }
+    }
+
+    async fn remove_unless_in_use(&self, name: &str) -> Result<bool, EngineError> {
+        match self.remove(name).await {
             Ok(()) | Err(EngineError::NotFound(_)) => {
-                tracing::info!(image = pull.name, "removed unused pulled image");
+                tracing::info!(image = name, "removed unused pulled image");
                 Ok(true)
             }
             Err(EngineError::Conflict(_)) => Ok(false),

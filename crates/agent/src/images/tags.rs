@@ -3,9 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use bollard::models::{ImageInspect, ImageSummary};
-use bollard::query_parameters::{
-    InspectImageOptions, ListImagesOptions, RemoveImageOptions, TagImageOptions,
-};
+use bollard::query_parameters::{ListImagesOptions, RemoveImageOptions, TagImageOptions};
 
 use super::ImageManager;
 use super::watchdog::{classify_error, short_timeout_client};
@@ -41,9 +39,7 @@ fn is_cluster_repository(repository: &str) -> bool {
 impl ImageManager {
     /// Inspects an image. Returns `None` if the engine does not have it.
     pub(super) async fn inspect(&self, name: &str) -> Result<Option<ImageInspect>, EngineError> {
-        match self.map_engine_error(
-            short_timeout_client(&self.engine).await?.inspect_image(name, None::<InspectImageOptions>).await,
-        ) {
+        match self.request_inspection(name).await {
             Ok(image) => Ok(Some(image)),
             Err(EngineError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),
@@ -57,13 +53,13 @@ impl ImageManager {
         name: &str,
         tag: &str,
     ) -> Result<Option<ImageInspect>, EngineError> {
-        match self.inspect(name).await {
-            Err(EngineError::Refused(reason)) => {
-                tracing::warn!(tag, reason, "removing an image that the engine cannot read");
-                self.untag(tag).await.map(|()| None)
-            }
-            result => result,
-        }
+        let reason = match self.inspect(name).await {
+            Ok(Some(image)) if image.root_fs.is_none() => "it lacks layers".to_owned(),
+            Err(EngineError::Refused(reason)) => reason,
+            result => return result,
+        };
+        tracing::warn!(tag, reason, "removing an image that the engine cannot read");
+        self.untag(tag).await.map(|()| None)
     }
 
     /// Applies this node's tag for the artifact `digest` to the image `id`.

@@ -7,6 +7,7 @@ use bollard::query_parameters::{ExportImageOptions, ImportImageOptions};
 use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
+use super::import::check_unpacked;
 use super::unsynced::{Import, Operation};
 use super::{FailedPulls, ImageManager, archive, classify_error, long_timeout_client, with_watchdog};
 use crate::runtime::docker::EngineError;
@@ -44,7 +45,7 @@ impl ImageManager {
             let docker = long_timeout_client(&self.engine).await?;
             let options = ImportImageOptions { quiet: true, ..ImportImageOptions::default() };
             let responses = docker.import_image_stream(options, archive, None);
-            let result = with_watchdog(&self.engine, responses.try_for_each(|_| async { Ok(()) })).await?;
+            let result = with_watchdog(&self.engine, responses.try_for_each(check_unpacked)).await?;
             result.map_err(|error| classify_error(&self.engine, error))
         };
         let import = Import { tag: image.reference, image_id: image.id, layers: image.layers };

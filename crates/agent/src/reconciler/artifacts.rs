@@ -231,6 +231,9 @@ impl Reconciler {
             }
             Err(error) => {
                 tracing::warn!(digest, %error, "failed to fetch artifact");
+                if error.is_lack_of_space() {
+                    self.give_up_fetch(digest, &error.to_string());
+                }
                 if let Some(fetch) = self.fetches.pending.get_mut(digest) {
                     fetch.failures += 1;
                     let backoff =

@@ -109,18 +109,22 @@ impl Builds {
         })
     }
 
+    /// Returns the number of failed attempts of a build, or `None` if it has ended or is not assigned.
+    pub(super) fn failure_count(&self, deployment: DeploymentId) -> Option<u32> {
+        match self.states.get(&deployment)? {
+            BuildState::Running(_, failures) | BuildState::Backoff(failures, _) => Some(*failures),
+            BuildState::Built(_) | BuildState::Failed { .. } => None,
+        }
+    }
+
     pub(super) fn on_storing(&mut self, deployment: DeploymentId, image: Artifact) {
         self.unstored_images.insert(deployment, image);
     }
 
     pub(super) fn on_built(&mut self, deployment: DeploymentId, result: Result<Artifact, BuildError>) {
         // Ignore the result if the build is no longer assigned.
-        let Some(state) = self.states.get_mut(&deployment) else { return };
-        let failure_count = match state {
-            BuildState::Running(_, failures) | BuildState::Backoff(failures, _) => *failures,
-            BuildState::Built(_) | BuildState::Failed { .. } => return,
-        };
-        *state = match result {
+        let Some(failure_count) = self.failure_count(deployment) else { return };
+        let state = match result {
             Ok(image) => {
                 tracing::info!(%deployment, digest = image.digest, "image built");
                 BuildState::Built(image)
@@ -136,6 +140,7 @@ impl Builds {
                 BuildState::Backoff(failure_count.saturating_add(1), Instant::now() + backoff)
             }
         };
+        self.states.insert(deployment, state);
     }
 
     /// Returns the progress and the results of builds, to report to the cluster.

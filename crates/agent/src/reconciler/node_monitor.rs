@@ -27,7 +27,7 @@ pub(super) struct NodeMonitor {
     pub(super) lease: Lease,
     /// File that stores the time of the last successful quorum check, so that it survives server restarts.
     quorum_file: PathBuf,
-    disk_paths: Vec<PathBuf>,
+    pub(super) disk_paths: Vec<PathBuf>,
     runtime_check: PeriodicCheck,
     disk_check: PeriodicCheck,
 }
@@ -77,6 +77,18 @@ impl NodeMonitor {
     pub(super) fn on_disk_checked(&mut self, disk: Option<DiskSpace>) {
         self.disk_check.in_progress = false;
         self.condition.set_disk(disk);
+    }
+
+    /// Measures the disk after a failure, because the periodic check may be seconds old. The node then reports a full
+    /// disk together with the failure.
+    pub(super) fn measure_disk(&mut self) {
+        self.condition.set_disk(DiskSpace::fullest(&self.disk_paths));
+    }
+
+    pub(super) fn is_disk_full(&mut self) -> bool {
+        self.measure_disk();
+        // The free space is rounded down to the limit at which a disk counts as full.
+        self.condition.free_disk == Some(0)
     }
 
     pub(super) fn on_quorum_checked(&mut self, requested_at: Instant, has_quorum: bool) {

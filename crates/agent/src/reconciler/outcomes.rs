@@ -17,6 +17,12 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 impl Reconciler {
     pub(super) fn on_started(&mut self, id: InstanceId, result: Result<RunInfo, StartError>) {
         let can_fetch_again = self.has_artifact_sources(id);
+        let result = result.map_err(recognize_lack_of_space);
+        if let Err(StartError::NoSpace(reason)) = &result
+            && self.give_up_start(id, reason)
+        {
+            return;
+        }
         let Some(instance) = self.local_instances.get_mut(&id) else { return };
         match result {
             Ok(running) => {
@@ -26,7 +32,7 @@ impl Reconciler {
                 instance.set_stage(LifecycleStage::Up(running, MonitorMode::Unmonitored));
                 self.watch_exit(id);
             }
-            Err(StartError::Unavailable(reason)) => {
+            Err(StartError::Unavailable(reason) | StartError::NoSpace(reason)) => {
                 tracing::warn!(instance = %id, reason, "instance cannot start yet; will retry");
                 let backoff = backoff::delay(INITIAL_BACKOFF, MAX_BACKOFF, instance.start_attempts);
                 instance.start_attempts = instance.start_attempts.saturating_add(1);
@@ -42,8 +48,10 @@ impl Reconciler {
             }
             Err(error) => {
                 tracing::warn!(instance = %id, %error, "failed to start instance");
-                let error = Some(error.to_string());
-                instance.set_stage(LifecycleStage::Exited(Exit { error, ..Exit::default() }));
+                let exit = self.explain_exit(id, Exit { error: Some(error.to_string()), ..Exit::default() });
+                if let Some(instance) = self.local_instances.get_mut(&id) {
+                    instance.set_stage(LifecycleStage::Exited(exit));
+                }
             }
         }
     }
@@ -56,11 +64,15 @@ impl Reconciler {
     }
 
     pub(super) fn on_health_checked(&mut self, id: InstanceId, health: HealthStatus) {
+        let forced_exit = self.explain_failed_check(id, &health);
         if let Some(instance) = self.local_instances.get_mut(&id)
             && matches!(instance.stage, LifecycleStage::Up(_, MonitorMode::Health))
         {
             tracing::info!(instance = %id, observed = ?health.observed, last_check = health.last_check, "instance health changed");
             instance.health = health;
+            if let Some(exit) = forced_exit {
+                instance.mark_defunct(exit);
+            }
         }
     }
 
@@ -82,6 +94,7 @@ impl Reconciler {
     }
 
     pub(super) fn on_exited(&mut self, id: InstanceId, exit: Exit) {
+        let exit = self.explain_exit(id, exit);
         let Some(instance) = self.local_instances.get_mut(&id) else { return };
         match &instance.stage {
             LifecycleStage::Starting | LifecycleStage::Up(..) | LifecycleStage::Stopping(_) => {}
@@ -132,6 +145,15 @@ impl Reconciler {
                 instance.retry_at = Some(Instant::now() + RETRY_DELAY);
             }
         }
+    }
+}
+
+fn recognize_lack_of_space(error: StartError) -> StartError {
+    match &error {
+        StartError::Io(cause) if cause.kind() == std::io::ErrorKind::StorageFull => {
+            StartError::NoSpace(format!("no space on this node: {cause}"))
+        }
+        _ => error,
     }
 }
 

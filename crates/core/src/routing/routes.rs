@@ -79,6 +79,8 @@ pub(crate) fn environment_routes(
     options.buffer_uploads = state
         .live_release(environment)
         .is_some_and(|live| live.spec.processes.values().any(|process| process.requests.buffers_uploads()));
+    options.add_content_length = claiming_releases(state, environment)
+        .any(|release| release.spec.processes.values().any(needs_content_length));
     options.affinity |= guards.any_has_affinity();
     // A branch must not weaken the password of its preview.
     if !options.preview {
@@ -102,7 +104,11 @@ pub(crate) fn environment_routes(
         local_targets: local_instances.clone(),
         hung_nodes: hung_nodes.clone(),
         longest_wait,
-        options: Options { long_wait: options.long_wait, ..Options::default() },
+        options: Options {
+            long_wait: options.long_wait,
+            add_content_length: options.add_content_length,
+            ..Options::default()
+        },
         ..Route::default()
     };
     let archives = readable_archives(environment, release, &guards);
@@ -313,6 +319,12 @@ fn routable_instances<'a>(
         process.filter(|process| process.http).map(|process| (i, process.protocol))
     };
     state.with_process_specs(instances).filter_map(with_protocol).collect()
+}
+
+/// Whether a process gets every request body with its length. An HTTP/2 process does not, because its requests
+/// may be bidirectional streams.
+fn needs_content_length(process: &ProcessSpec) -> bool {
+    process.http && process.protocol == Protocol::Http1 && process.requests.buffer_uploads != Some(false)
 }
 
 fn longest_wait(state: &ClusterState, routable: &[(&Instance, Protocol)]) -> Option<Millis> {

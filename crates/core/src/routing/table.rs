@@ -252,6 +252,10 @@ pub struct Options {
     /// [`RequestLimits::buffer_uploads`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub buffer_uploads: bool,
+    /// Whether the edge reads a request body of unknown length to its end, and forwards it with a
+    /// `Content-Length`. Some HTTP/1 applications, such as Django, take any other body for an empty one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub add_content_length: bool,
 }
 
 /// Pins each client to one of two releases. A client whose cookie hash is below `share` goes to `release`,

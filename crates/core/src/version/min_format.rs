@@ -220,6 +220,7 @@ fn for_observation(observation: &Observation) -> u16 {
     match observation {
         Observation::Facts(facts) => for_facts(facts),
         Observation::BuildFailed { out_of_memory: true, .. } => super::FORMAT_0_17,
+        Observation::Instance { exit: Some(exit), .. } if exit.disk_full => super::FORMAT_0_18,
         Observation::Storing { .. } => TIMINGS_FORMAT,
         Observation::FailingRequests { .. }
         | Observation::ErrorLines { .. }

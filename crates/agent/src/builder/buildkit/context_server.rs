@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
-type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
+pub(super) type ChunkStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// Serves a build context until it is dropped.
 pub(super) struct ContextServer {

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use temps_core::command::Observation;
 use temps_core::model::{
-    Artifact, Deployment, DeploymentId, DeploymentKind, DesiredState, EnvironmentId, NodeFacts, NodeId,
-    ObservedState, Records, ReleaseId, RuntimeKind, Source,
+    Artifact, Deployment, DeploymentId, DeploymentKind, DesiredState, EnvironmentId, Exit, NodeFacts, NodeId,
+    ObservedState, Phase, Records, ReleaseId, RuntimeKind, Source,
 };
 use temps_core::nodes::assignment::{ArtifactTask, Assignment, BuildTask};
+use temps_core::version::FORMAT_0_18;
 
 use super::{Harness, I7, worker_task};
 use crate::build::BuildError;
-use crate::runtime::RunState;
+use crate::health::HealthStatus;
+use crate::runtime::{RunState, StartError};
+use crate::store::InsufficientSpace;
 use crate::testing::fakes::run_info;
 use crate::testing::{WAIT_TIMEOUT, digest};
 
@@ -313,4 +316,108 @@ async fn restarted_server_without_quorum_stops_only_exclusive_instances() {
     harness.run_until("instance exited", |h| h.exit().is_some()).await;
     harness.run_for(Duration::from_millis(500)).await;
     assert_eq!(harness.runtime.calls(), ["stop i7"]);
+}
+
+impl Harness {
+    /// Returns a harness that is assigned a deployment's new instance, in a cluster whose other node has free space.
+    fn in_rollout(is_disk_full: bool) -> Self {
+        let mut harness = Self::new();
+        // This file system has no free blocks.
+        harness.reconciler.node_monitor.disk_paths = vec![if is_disk_full { "/proc" } else { "/" }.into()];
+        let mut state = super::delta_bases::state_after([]);
+        let mut peer = state.nodes[&NodeId(1)].clone();
+        (peer.id, peer.facts.free_disk) = (NodeId(2), Some(u64::MAX));
+        state.nodes.insert(peer.id, peer);
+        *harness.ledger.state.lock() = state.into();
+        let mut task = worker_task(DesiredState::Run, ObservedState::Pending);
+        task.instance.deployment = Some(D1);
+        harness.assign(task);
+        let assignment = &mut harness.reconciler.assignment;
+        (assignment.log_format, assignment.known_deployments) = (FORMAT_0_18, deployments([D1].iter()));
+        assignment.known_deployments.get_mut(&D1).expect("the deployment").phase = Phase::Stepping;
+        harness
+    }
+
+    async fn run_until_started(&mut self) {
+        self.reconciler.initialize();
+        self.run_until("instance ready", |h| h.last_report().is_some_and(|r| r.0 == ObservedState::Ready))
+            .await;
+    }
+
+    async fn reported_exit(&mut self) -> Exit {
+        let exit = |harness: &Self| harness.last_report().and_then(|report| report.2);
+        self.run_until("exit reported", |h| exit(h).is_some()).await;
+        exit(self).expect("an exit")
+    }
+}
+
+#[tokio::test]
+async fn crash_is_attributed_to_the_disk_only_if_that_is_full() {
+    for (is_full, log_format, expected) in
+        [(true, FORMAT_0_18, true), (false, FORMAT_0_18, false), (true, FORMAT_0_18 - 1, false)]
+    {
+        let mut harness = Harness::in_rollout(is_full);
+        harness.reconciler.assignment.log_format = log_format;
+        harness.run_until_started().await;
+        let log_tail = vec!["No space left on device".to_owned()];
+        harness.runtime.mark_exited(I7, Exit { code: Some(1), log_tail, ..Exit::default() });
+        let exit = harness.reported_exit().await;
+        assert_eq!(exit.disk_full, expected, "{exit:?}");
+    }
+}
+
+#[tokio::test]
+async fn new_instance_that_is_unhealthy_on_a_full_disk_is_stopped() {
+    for is_full in [true, false] {
+        let mut harness = Harness::in_rollout(is_full);
+        harness.run_until_started().await;
+        let health =
+            HealthStatus { last_check: Some("500".to_owned()), ..HealthStatus::new(ObservedState::Unready) };
+        harness.reconciler.on_health_checked(I7, health);
+        let is_judged = |h: &Harness| h.last_report().is_some_and(|report| report.0 > ObservedState::Ready);
+        harness.run_until("failure reported", is_judged).await;
+        let exit = harness.last_report().and_then(|report| report.2);
+        assert_eq!(exit.map(|exit| exit.disk_full), is_full.then_some(true));
+    }
+}
+
+#[tokio::test]
+async fn instance_without_space_is_given_up_unless_it_cannot_move() {
+    let no_space = || StartError::Io(std::io::ErrorKind::StorageFull.into());
+    let mut harness = Harness::in_rollout(false);
+    harness.runtime.start_errors.lock().push_back(no_space());
+    harness.reconciler.initialize();
+    assert!(harness.reported_exit().await.disk_full);
+
+    let mut harness = Harness::in_rollout(false);
+    let task = harness.reconciler.assignment.instances.get_mut(&I7).expect("the task");
+    task.volumes.insert("data".to_owned(), "/data".to_owned());
+    harness.runtime.start_errors.lock().push_back(no_space());
+    harness.run_until_started().await;
+    assert_eq!(harness.runtime.call_count("start i7"), 2);
+}
+
+#[tokio::test]
+async fn instance_whose_artifact_does_not_fit_is_given_up() {
+    let mut harness = Harness::in_rollout(false);
+    harness.reconciler.assignment.instances.get_mut(&I7).expect("the task").artifact = artifact("b");
+    harness.reconciler.initialize();
+    harness.reconciler.on_fetched(&digest("b"), Err(InsufficientSpace { free: 1, needed: 2 }.into()));
+    let exit = harness.reported_exit().await;
+    assert!(exit.disk_full && exit.describe().starts_with("no space on this node"), "{exit:?}");
+}
+
+#[tokio::test]
+async fn build_that_fails_on_a_full_disk_is_not_reported_as_failed() {
+    for is_full in [true, false] {
+        let mut harness = Harness::in_rollout(is_full);
+        let error =
+            BuildError::Failed { reason: "failed".to_owned(), log_tail: Vec::new(), out_of_memory: false };
+        harness.builder.push_result(Err(error));
+        harness.builder.push_result(Ok(artifact("a")));
+        harness.assign_builds(&[(D1, build_task("a"))]);
+        harness.reconciler.initialize();
+        harness.run_until("build reported", |h| !h.build_results().is_empty()).await;
+        assert_eq!(matches!(harness.build_results()[0], Observation::Built { .. }), is_full);
+    }
 }

@@ -181,6 +181,7 @@ impl InstanceDir {
             killed_after_grace: self.path.join(KILLED_FILE).exists(),
             oom: false,
             external_cause: exit_record.external_cause,
+            disk_full: false,
             log_tail,
         }
     }

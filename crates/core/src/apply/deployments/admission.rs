@@ -124,7 +124,7 @@ impl ApplyContext<'_> {
     ) -> Result<(), Rejection> {
         let current_artifact =
             environment.and_then(|e| self.state.release(e.current)).and_then(|r| r.artifact.as_ref());
-        let needed_bytes = disk::needed_for_deployment(source, current_artifact);
+        let needed_bytes = disk::needed_for_deployment(source, current_artifact, self.format);
         let is_full = |n: &&Node| n.facts.free_disk.is_some_and(|free| free < needed_bytes);
         let eligible_nodes = self
             .state

@@ -33,6 +33,14 @@ impl ApplyContext<'_> {
         if was_lost || exit.is_some_and(|exit| exit.external_cause) {
             return None;
         }
+        if exit.is_some_and(|exit| exit.disk_full) && !self.follows_full_disk(id) {
+            // A failed start makes the planner prefer other nodes.
+            if !was_ready {
+                self.back_off(id)?;
+            }
+            self.state.instances.get_mut(&id)?.excused = true;
+            return Some(());
+        }
         let is_excused = failover::affects(self.state, environment, self.state.clock);
         let counts_any_release = !self.format.backs_off_per_process();
         let active = self.state.active_deployment_mut(environment);
@@ -42,6 +50,17 @@ impl ApplyContext<'_> {
             None => self.back_off(id)?,
         }
         Some(())
+    }
+
+    /// Returns whether an earlier instance of the release failed on a full disk in the same slot. The release may
+    /// then be what fills the disks, so it must not move on from node to node.
+    fn follows_full_disk(&self, id: InstanceId) -> bool {
+        let Some(instance) = self.state.instances.get(&id) else { return false };
+        self.state.instances_of(instance.environment, &instance.process).any(|other| {
+            other.id < id
+                && (other.release, other.slot) == (instance.release, instance.slot)
+                && other.exit.as_ref().is_some_and(|exit| exit.disk_full)
+        })
     }
 
     /// Records in the active deployment that a worker was killed at the end of its grace period. Ignores HTTP

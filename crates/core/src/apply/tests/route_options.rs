@@ -5,7 +5,7 @@ use super::{Cluster, deploy, spec};
 use crate::apply::{Recovery, apply, recover};
 use crate::command::{Action, Command, Entry, Resource};
 use crate::legacy_defaults::{self, Target};
-use crate::model::{NodeId, Phase, Redacted, Spec};
+use crate::model::{NodeId, Phase, Protocol, Redacted, Spec};
 use crate::routing::table_builder::routes;
 use crate::version::{COMPACT_FORMAT, DATABASES_FORMAT, ISOLATION_FORMAT};
 
@@ -49,6 +49,27 @@ fn cluster_of_0_7() -> Cluster {
 
 fn warnings(cluster: &Cluster) -> Vec<String> {
     legacy_defaults::warnings(&cluster.state, cluster.state.environment("shop", "production").unwrap())
+}
+
+#[test]
+fn http1_process_gets_content_length_unless_it_turns_buffering_off() {
+    for (protocol, buffer_uploads, expected) in [
+        (Protocol::Http1, None, true),
+        (Protocol::Http1, Some(true), true),
+        (Protocol::Http1, Some(false), false),
+        (Protocol::Http2, Some(true), false),
+    ] {
+        let mut spec = spec();
+        for process in spec.processes.values_mut().filter(|process| process.http) {
+            process.protocol = protocol;
+            process.requests.buffer_uploads = buffer_uploads;
+        }
+        let mut cluster = Cluster::new();
+        cluster.write_ok(deploy('a', spec));
+        let table = routes(&cluster.state, NodeId(1));
+        let options: Vec<_> = table.routes.iter().map(|route| route.options.add_content_length).collect();
+        assert_eq!(options, [expected], "{protocol:?} with {buffer_uploads:?}");
+    }
 }
 
 #[test]

@@ -60,6 +60,10 @@ pub struct Exit {
     /// container. Such an exit never counts as a crash. `error` has the details.
     #[serde(rename = "excused", default)]
     pub external_cause: bool,
+    /// Whether the node's disk was full when the instance failed, or had no space for its artifact. The node
+    /// measures this itself, and ignores what the instance prints.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub disk_full: bool,
     /// Up to 20 of the instance's last log lines.
     pub log_tail: Vec<String>,
 }
@@ -188,7 +192,8 @@ pub struct Instance {
     pub must_reconnect: bool,
     /// Whether the instance's failure is ignored when its release is assessed. This applies to an instance
     /// that failed to start during the failover of a linked database. It also applies to one that missed its
-    /// health checks while it may have been busy with long requests.
+    /// health checks while it may have been busy with long requests, and to the first one in a slot that
+    /// failed on a full disk.
     #[serde(default, skip_serializing_if = "is_default")]
     pub excused: bool,
     /// When the instance was told to stop, on the cluster clock.

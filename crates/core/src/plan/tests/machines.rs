@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use super::{Cluster, bundle, web_spec};
 use crate::command::{Command, Lifecycle, NewChannel, Observation, Reboot};
 use crate::model::{
-    DesiredState, NodeFacts, NodeId, NodeStatus, ObservedState, Order, Receiver, Redacted, RuntimeKind, Spec,
+    DesiredState, Exit, InstanceId, NodeFacts, NodeId, NodeStatus, ObservedState, Order, Receiver, Redacted,
+    RuntimeKind, Spec,
 };
 use crate::nodes::drain::may_power_off;
 use crate::version::{self, ASSETS_FORMAT, DATABASES_FORMAT};
@@ -112,7 +113,7 @@ impl Cluster {
             .map(|i| i.id.0)
             .collect();
         for id in instances {
-            self.report_exit(id, crate::model::Exit { external_cause: true, ..Default::default() });
+            self.report_exit(id, Exit { external_cause: true, ..Default::default() });
         }
     }
 
@@ -306,4 +307,39 @@ fn frozen_engine_does_not_roll_back_healthy_release() {
         cluster.serving_nodes()
     );
     assert_eq!(cluster.notification_topics(), ["node_trouble"]);
+}
+
+/// Starts a rollout whose first instance, 4, fails on n1. The node reports no problem, as when it only lacks the
+/// space for this release.
+fn rollout_after_exit(disk_full: bool) -> Cluster {
+    let mut cluster = Cluster::with_deployment(web_spec(3));
+    cluster.deploy_runnable('b', web_spec(3));
+    assert_eq!(cluster.plan(), ["start 0 on n1"]);
+    cluster.report_exit(4, Exit { code: Some(1), disk_full, ..Exit::default() });
+    cluster
+}
+
+#[test]
+fn instance_that_fails_on_a_full_disk_is_placed_elsewhere() {
+    let mut cluster = rollout_after_exit(true);
+    cluster.advance(125_000);
+    assert_eq!(cluster.phase().as_str(), "succeeded", "{}", cluster.failure_cause());
+    let nodes = [5, 6, 7].map(|id| cluster.state.instances[&InstanceId(id)].node.0);
+    assert!(!nodes.contains(&1), "{nodes:?}");
+
+    let mut cluster = rollout_after_exit(false);
+    cluster.advance(125_000);
+    assert_eq!(cluster.phase().as_str(), "rolled_back");
+}
+
+#[test]
+fn release_that_fails_on_a_second_full_disk_is_rolled_back() {
+    let mut cluster = rollout_after_exit(true);
+    cluster.plan();
+    cluster.report_removed(4);
+    cluster.plan();
+    cluster.report_exit(5, Exit { code: Some(1), disk_full: true, ..Exit::default() });
+    cluster.advance(125_000);
+    assert_eq!(cluster.phase().as_str(), "rolled_back");
+    assert!(cluster.failure_cause().contains("i5"), "{}", cluster.failure_cause());
 }

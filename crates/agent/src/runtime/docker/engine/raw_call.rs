@@ -47,7 +47,7 @@ impl Engine {
         Ok(Request::builder().method(method).uri(format!("{prefix}{path}")).header("host", "docker"))
     }
 
-    pub(in crate::runtime::docker) async fn get_json(
+    pub(crate) async fn get_json(
         &self,
         path: &str,
         max_bytes: usize,
