@@ -33,7 +33,7 @@ use crate::client::monitoring::access_log::AccessLog;
 use crate::client::network::Network;
 use crate::client::requests::guesses::GuessLimiter;
 use crate::client::requests::request_id::IdGenerator;
-use crate::client::requests::upload_buffer::UploadSpace;
+use crate::client::spool::SpoolSpace;
 use crate::counters::{CounterHandle, ShardedCounter};
 use crate::process::config::Limits;
 use crate::routing::table::{
@@ -89,7 +89,7 @@ pub(crate) struct SharedState {
     pub(crate) log: Option<AccessLog>,
     /// The socket at which the server accepts webhooks.
     pub(crate) webhook_socket: PathBuf,
-    pub(crate) upload_space: Arc<UploadSpace>,
+    pub(crate) spool_space: SpoolSpace,
     pub(crate) guess_limiter: Arc<GuessLimiter>,
     /// Counts the webhooks in flight from each client address.
     pub(crate) webhook_limiter: Arc<ConnectionLimiter>,
@@ -153,7 +153,8 @@ impl Worker {
             .max_header_list_size(256 * 1024)
             .max_concurrent_streams(MAX_CLIENT_STREAMS)
             .keep_alive_interval(Duration::from_secs(20))
-            .keep_alive_timeout(Duration::from_secs(20));
+            // A client that has paused reading does not see the ping either.
+            .keep_alive_timeout(limits.send_timeout);
         Self {
             index,
             shared,

@@ -387,7 +387,7 @@ pub(crate) fn serve_connection<S: AsyncRead + AsyncWrite + AsTcpStream + Unpin +
     admitted: AdmittedConnection,
 ) -> impl Future<Output = ()> {
     let AdmittedConnection { connection, _registration, permit } = admitted;
-    let io = Socket::for_client(stream, Arc::clone(&connection), worker.limits.body_timeout, permit);
+    let io = Socket::for_client(stream, Arc::clone(&connection), worker.limits.send_timeout, permit);
     // Keep an idle connection's future small: large state lives on the heap and is rarely moved.
     let conn = Rc::new(BufferedConn::new(io, prefix));
     async move {

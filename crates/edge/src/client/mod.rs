@@ -8,3 +8,4 @@ pub(crate) mod network;
 pub(crate) mod requests;
 pub(crate) mod responses;
 pub(crate) mod service;
+pub(crate) mod spool;

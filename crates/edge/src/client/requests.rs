@@ -5,5 +5,4 @@ pub(crate) mod guesses;
 pub(crate) mod request_id;
 pub(crate) mod requested_host;
 pub(crate) mod unread_body;
-mod upload_budget;
 pub(crate) mod upload_buffer;

@@ -6,6 +6,7 @@ pub(super) mod compression;
 pub(crate) mod cookies;
 mod deferred_error;
 pub(crate) mod deliver;
+pub(crate) mod download_buffer;
 pub(super) mod health;
 pub(crate) mod local_reply;
 pub(crate) mod maintenance;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use http::header::{CONNECTION, HeaderValue};
 use http::uri::PathAndQuery;
 use http::{Request, Response, Uri, Version};
+use http_body::Body;
 
 use super::attempts::hedge::Hedge;
 use super::attempts::pending::{PendingRequest, PendingUpload};
@@ -19,16 +20,18 @@ use super::attempts::{Attempts, UpstreamResponse};
 use super::connections::half_close::WatchedBody;
 use super::connections::{ActiveRequest, Client, tls};
 use super::headers::{is_grpc, sanitize_request};
+use super::requests::admission;
 use super::requests::request_id::RequestContext;
 use super::requests::requested_host::RequestedHost;
 use super::requests::unread_body::{discard, discard_request};
-use super::requests::{admission, upload_buffer};
+use super::requests::upload_buffer::{self, BufferError};
 use super::responses::body::ResponseBody;
+use super::responses::body_watch::Remainder;
 use super::responses::compression::OutgoingBody;
 use super::responses::deliver::{Delivery, deliver_response};
 use super::responses::local_reply::LocalReply;
 use super::responses::response_rules::ResponseRules;
-use super::responses::{compression, health, maintenance, webhooks};
+use super::responses::{compression, download_buffer, health, maintenance, webhooks};
 use crate::assets::miss::{self, AssetMiss, Recovery};
 use crate::assets::recent::Pace;
 use crate::assets::response;
@@ -40,6 +43,7 @@ use crate::routing::pick::Exclusions;
 use crate::routing::table::Route;
 use crate::upstream::call::Call;
 use crate::upstream::forwarded_headers::{insert_forwarding_headers, real_ip};
+use crate::upstream::upload::Upload;
 use crate::worker::{RouteDecision, Worker};
 
 /// Handles one client request.
@@ -148,21 +152,26 @@ async fn respond(
     let (hostname, path) = (host.name(), parts.uri.path());
     let begin_buffering = |route: &Route| {
         let is_enabled = route.maintenance.is_none()
-            && route.options.as_ref().is_some_and(|o| o.buffer_uploads)
+            && route.options.as_ref().is_some_and(|options| upload_buffer::is_wanted(&incoming, options))
             && access::authorize(route, requester, &headers).is_ok();
         is_enabled.then(|| PendingUpload::new(worker.counters_for(route)))
     };
-    if upload_buffer::is_suitable(&incoming)
+    if !incoming.is_end_stream()
         && !is_grpc(&headers)
         && let Some(pending) = worker.with_route(hostname, path, begin_buffering).flatten()
     {
         let sender = real_ip(&headers).unwrap_or(client.ip);
-        let read =
-            upload_buffer::read(incoming, &worker.shared.upload_space, sender, worker.limits.body_timeout);
+        let (space, timeout) = (&worker.shared.spool_space, worker.limits.body_timeout);
+        let read = upload_buffer::read((&mut headers, incoming), space, sender, timeout);
         incoming = match Box::pin(read).await {
             Ok(body) => body,
-            Err(refusal) => {
+            Err(BufferError::Refused(refusal)) => {
                 return context.reply(&LocalReply::Refused(refusal), host.display_name(), active_request);
+            }
+            Err(BufferError::NoSpace(rest)) => {
+                let response =
+                    context.reply(&LocalReply::LengthRequired, host.display_name(), active_request);
+                return discard(parts.version, Upload::new(rest, false), response);
             }
         };
         pending.complete();
@@ -296,7 +305,10 @@ async fn respond(
             attempts.log_to(&call, record);
             upstream.log_to(worker, record);
         }
-        let UpstreamResponse { response, remainder, connection, lease, .. } = upstream;
+        let UpstreamResponse { mut response, remainder, connection, lease, .. } = upstream;
+        if remainder != Remainder::Nothing {
+            download_buffer::wrap(&mut response, worker, call.client_address().unwrap_or(client.ip));
+        }
         let record = context.record.clone();
         let delivery = Delivery { response, remainder, connection, lease, counters, record, active_request };
         let cookie_params = session.map(|session| (session, call.is_plain_read()));

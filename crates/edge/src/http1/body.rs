@@ -11,6 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use super::buffered::{BodyState, BufferedConn};
 use crate::client::connections::half_close::WatchedBody;
 use crate::client::requests::upload_buffer::BufferedBody;
+use crate::client::responses::download_buffer::BufferedDownload;
 use crate::http1::framing::{DecodeResult, Decoder};
 use crate::upstream::upload::BodyError;
 
@@ -20,6 +21,7 @@ pub(crate) enum Incoming {
     FastPath(BodyReader),
     Watched(Box<WatchedBody>),
     Buffered(Box<BufferedBody>),
+    Download(Box<BufferedDownload>),
 }
 
 impl From<hyper::body::Incoming> for Incoming {
@@ -29,6 +31,10 @@ impl From<hyper::body::Incoming> for Incoming {
 }
 
 impl Incoming {
+    pub(crate) fn empty() -> Self {
+        Self::FastPath(BodyReader::empty())
+    }
+
     /// Whether the rest of the body is known to have been received already, so that reading it will not wait.
     pub(crate) fn has_arrived(&self) -> bool {
         match self {
@@ -55,6 +61,7 @@ impl Body for Incoming {
             Self::FastPath(reader) => reader.poll(cx).map(Result::transpose),
             Self::Watched(watched) => watched.poll(cx),
             Self::Buffered(body) => body.poll(cx),
+            Self::Download(body) => body.poll(cx),
         }
     }
 
@@ -64,6 +71,7 @@ impl Body for Incoming {
             Self::FastPath(reader) => reader.decoder.is_done(),
             Self::Watched(watched) => watched.body.is_end_stream(),
             Self::Buffered(body) => body.is_end_stream(),
+            Self::Download(body) => body.is_end_stream(),
         }
     }
 
@@ -75,6 +83,7 @@ impl Body for Incoming {
             }
             Self::Watched(watched) => watched.body.size_hint(),
             Self::Buffered(body) => body.size_hint(),
+            Self::Download(body) => body.size_hint(),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -30,6 +31,8 @@ pub(crate) struct Http1Connection {
     /// Set if the connection cannot be reused: the instance is closing it, or the start of the next response
     /// is unknown.
     must_close: Cell<bool>,
+    /// Whether the instance is waiting for more of a request body, and has not responded.
+    is_uploading: Cell<bool>,
     /// Task that sends the rest of the request body while the response arrives.
     send_task: RefCell<Option<AbortOnDropHandle<()>>>,
 }
@@ -50,6 +53,7 @@ impl Http1Connection {
             conn,
             is_responding: Cell::new(false),
             must_close: Cell::new(false),
+            is_uploading: Cell::new(false),
             send_task: RefCell::default(),
         }
     }
@@ -100,11 +104,12 @@ impl Http1Connection {
             return Err(to_error(error));
         }
         let mut is_sending = !matches!(body, RequestBody::Empty);
+        self.is_uploading.set(is_sending);
         let head_future = std::future::poll_fn(|cx| {
             if is_sending && let Poll::Ready(send_result) = writer.poll(&mut body, &*self.conn, cx) {
                 is_sending = false;
                 match send_result {
-                    Ok(()) => {}
+                    Ok(()) => self.is_uploading.set(false),
                     // The instance may have responded before closing the connection.
                     Err(WriteError::Connection) => self.must_close.set(true),
                     Err(WriteError::Body(error)) => return Poll::Ready(Err(error)),
@@ -113,6 +118,7 @@ impl Http1Connection {
             self.poll_response(cx, call)
         });
         let ResponseHead { response, decoder, is_last } = head_future.await.map_err(SendError::NoResponse)?;
+        self.is_uploading.set(false);
         self.is_responding.set(true);
         if is_last {
             self.must_close.set(true);
@@ -160,6 +166,17 @@ impl Http1Connection {
         } else {
             Err("connection closed before the response started".into())
         })
+    }
+}
+
+impl Drop for Http1Connection {
+    /// Resets the connection if it ends within a request body. After an orderly close, servers such as gunicorn
+    /// pass the part that has arrived to the application as the whole body.
+    fn drop(&mut self) {
+        if self.is_uploading.get() {
+            // The socket may already be closed.
+            let _ = self.conn.with_io(|stream| SockRef::from(stream).set_linger(Some(Duration::ZERO)));
+        }
     }
 }
 

@@ -152,7 +152,8 @@ impl MessageWriter {
 
     fn finish(&mut self, trailers: Option<HeaderMap>) -> Result<(), WriteError> {
         match &self.framing {
-            Framing::Empty => {}
+            // An HTTP/2 client may end an empty body in a separate frame.
+            Framing::Empty | Framing::Exact(0) => {}
             Framing::Exact(_) => {
                 let message = "the body is shorter than its Content-Length";
                 return Err(WriteError::Body(message.into()));

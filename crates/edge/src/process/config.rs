@@ -25,8 +25,12 @@ pub struct Limits {
     pub head_timeout: Duration,
     /// How long a client connection may be idle between requests.
     pub idle_timeout: Duration,
-    /// How long a client may stall while sending a request body or receiving a response.
+    /// How long a client may stall while sending a request body.
     pub body_timeout: Duration,
+    /// How long a client may read nothing of a response.
+    pub send_timeout: Duration,
+    /// How long a large response is read at its client's pace, before the edge buffers the rest.
+    pub read_ahead_delay: Duration,
     /// How long a request waits for a ready instance.
     pub wait_timeout: Duration,
     /// Maximum open connections across all workers. At the limit, each new connection evicts the one that has
@@ -47,6 +51,8 @@ impl Default for Limits {
             head_timeout: Duration::from_secs(15),
             idle_timeout: Duration::from_secs(75),
             body_timeout: Duration::from_secs(30),
+            send_timeout: Duration::from_secs(10 * 60),
+            read_ahead_delay: Duration::from_secs(1),
             wait_timeout: Duration::from_secs(10),
             max_connections: 65_536,
             max_per_address: 1_024,

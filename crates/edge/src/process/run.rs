@@ -24,11 +24,11 @@ use super::sessions::Event;
 use crate::assets::archive::Archives;
 use crate::client::connections::certificates::{Keyring, KeyringBuilder};
 use crate::client::connections::connection_limit::ConnectionLimiter;
-use crate::client::connections::listeners::{IDLE_USER_TIMEOUT, Sockets, bind, bind_https};
+use crate::client::connections::listeners::{Sockets, bind, bind_https};
 use crate::client::connections::tls;
 use crate::client::connections::{self, TICK};
 use crate::client::monitoring::access_log;
-use crate::client::requests::upload_buffer::UploadSpace;
+use crate::client::spool::SpoolSpace;
 use crate::counters::ShardedCounter;
 use crate::names::relay;
 use crate::process::config::{EdgeConfig, EdgeError, Limits};
@@ -93,7 +93,7 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
         trusted_proxies,
         proxy_protocol_networks,
         log,
-        upload_space: Arc::new(UploadSpace::new(data_dir.clone())),
+        spool_space: SpoolSpace::new(&data_dir),
         guess_limiter: Arc::default(),
         webhook_limiter: Arc::default(),
         webhook_socket: EdgeConfig::webhook_socket_path(&data_dir),
@@ -236,9 +236,8 @@ impl WorkerArgs {
             let client_listeners = with_kind(self.sockets.http, ListenerKind::Http)
                 .chain(with_kind(self.sockets.https, ListenerKind::Https));
             for (socket, kind) in client_listeners {
-                // Accepted connections inherit this timeout. It is shortened while writes to the client are
-                // blocked.
-                SockRef::from(&socket).set_tcp_user_timeout(Some(IDLE_USER_TIMEOUT))?;
+                // Accepted connections would inherit a timeout that the previous edge has set.
+                SockRef::from(&socket).set_tcp_user_timeout(None)?;
                 let listener = TcpListener::from_std(socket)?;
                 accept_tasks.push(spawn_local(accept(Rc::clone(&worker), Rc::new(listener), kind)));
             }

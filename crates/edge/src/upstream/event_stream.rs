@@ -20,7 +20,7 @@ pub(crate) fn is_subscription(call: &Call) -> bool {
     call.method() == Method::GET && call.headers.get(ACCEPT).is_some_and(is_event_stream)
 }
 
-pub(super) fn is_event_stream(media_type: &HeaderValue) -> bool {
+pub(crate) fn is_event_stream(media_type: &HeaderValue) -> bool {
     const NAME: &[u8] = b"text/event-stream";
     media_type.as_bytes().get(..NAME.len()).is_some_and(|start| start.eq_ignore_ascii_case(NAME))
 }

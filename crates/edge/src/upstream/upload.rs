@@ -375,7 +375,8 @@ impl Body for RequestBody {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            RequestBody::Empty => SizeHint::with_exact(0),
+            // With an exact size, hyper would add a `Content-Length` that the client did not send.
+            RequestBody::Empty => SizeHint::default(),
             RequestBody::Upload(upload, _) => upload.length,
         }
     }

@@ -19,6 +19,8 @@ mod counts;
 #[cfg(test)]
 mod disk;
 #[cfg(test)]
+mod downloads;
+#[cfg(test)]
 mod drain_timeout;
 #[cfg(test)]
 mod ejection;
@@ -71,6 +73,8 @@ mod overload;
 mod proxy_protocol;
 #[cfg(test)]
 mod queueing;
+#[cfg(test)]
+mod request_bodies;
 #[cfg(test)]
 mod request_ids;
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::support::{
 };
 
 /// Starts two edges with these limits: node 1 runs the application, and node 2 forwards to node 1.
-async fn start_edge_pair(limits: Limits, app: &App) -> [Edge; 2] {
+pub(crate) async fn start_edge_pair(limits: Limits, app: &App) -> [Edge; 2] {
     let authority = Authority::new();
     let app_edge = EdgeBuilder { limits, ..EdgeBuilder::node(1) }.start(&authority).await;
     let ingress = EdgeBuilder { limits, ..EdgeBuilder::node(2) }.start(&authority).await;
@@ -126,12 +126,12 @@ async fn serves_slow_reader_and_disconnects_non_reader_timed() {
         while conn.send(&chunk).await.is_some() {}
     })
     .await;
-    let limits = Limits { body_timeout: Duration::from_secs(2), ..patient_limits() };
+    let limits = Limits { send_timeout: Duration::from_secs(2), ..patient_limits() };
     let [app_edge, ingress] = start_edge_pair(limits, &app).await;
     let mut slow_client = small_buffer_client(&app_edge).await;
     let stalled_clients = [small_buffer_client(&app_edge).await, small_buffer_client(&ingress).await];
     wait_until("all requests are in flight", || app_edge.in_flight(1) == 3).await;
-    // Keep reading slowly on this client until the body timeout has disconnected the stalled clients.
+    // Keep reading slowly on this client until the send timeout has disconnected the stalled clients.
     for _ in 0..50 {
         assert!(with_timeout("reading part of the body", slow_client.read_bytes(8 * 1024)).await.is_some());
         tokio::time::sleep(Duration::from_millis(100)).await;

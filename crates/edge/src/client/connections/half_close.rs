@@ -80,7 +80,7 @@ impl HiddenEnd {
     }
 }
 
-/// The body of an HTTP/1 request. It fails if the client stops sending before the body is complete.
+/// The body of a request. It fails if the client stops sending before the body is complete.
 #[derive(Debug)]
 pub(crate) struct WatchedBody {
     pub(crate) body: Incoming,
@@ -89,7 +89,7 @@ pub(crate) struct WatchedBody {
 
 impl WatchedBody {
     pub(in crate::client) fn wrap(body: Incoming, request: &ActiveRequest) -> Incoming {
-        if body.is_end_stream() || request.is_http2() {
+        if body.is_end_stream() {
             return body;
         }
         Incoming::Watched(Box::new(Self { body, connection: Arc::clone(&request.connection) }))
@@ -97,12 +97,14 @@ impl WatchedBody {
 
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let result = Pin::new(&mut self.body).poll_frame(cx);
-        if result.is_ready() {
-            return result;
+        match (&result, self.connection.is_http2.load(Ordering::Relaxed)) {
+            // hyper reports a stream that was reset with `NO_ERROR` as a complete body.
+            (Poll::Ready(None), true) if !self.body.is_end_stream() => {}
+            // Both HTTP/1 servers pass on all that they have received before they read the socket again, so a
+            // body that waits at the end of the stream is truncated.
+            (Poll::Pending, false) => ready!(self.connection.hidden_end.poll_reached(cx)),
+            _ => return result,
         }
-        // Both servers pass on all that they have received before they read the socket again, so a body that
-        // waits at the end of the stream is truncated.
-        ready!(self.connection.hidden_end.poll_reached(cx));
         Poll::Ready(Some(Err(io::Error::from(io::ErrorKind::UnexpectedEof).into())))
     }
 }

@@ -111,10 +111,6 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
 
-/// `TCP_USER_TIMEOUT` of idle connections. The kernel checks this timeout before each keepalive probe, so it
-/// must be long enough to survive a few lost probes.
-pub(crate) const IDLE_USER_TIMEOUT: Duration = Duration::from_secs(110);
-
 /// Sets options that accepted connections inherit: `TCP_NODELAY`, and keepalive so that a tunnel to a dead
 /// client does not stay in flight forever.
 pub(crate) fn set_socket_options(socket: SockRef<'_>) -> io::Result<()> {
@@ -124,17 +120,4 @@ pub(crate) fn set_socket_options(socket: SockRef<'_>) -> io::Result<()> {
         .with_retries(KEEPALIVE_PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
     socket.set_tcp_nodelay(true)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{IDLE_USER_TIMEOUT, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES};
-
-    #[test]
-    fn user_timeout_allows_several_keepalive_probes() {
-        let lost_probes =
-            (IDLE_USER_TIMEOUT - KEEPALIVE_IDLE).as_secs().div_ceil(KEEPALIVE_INTERVAL.as_secs());
-        assert!(lost_probes >= 3, "the connection closes after only {lost_probes} lost probes");
-        assert!(lost_probes <= u64::from(KEEPALIVE_PROBES));
-    }
 }

@@ -21,7 +21,6 @@ use tokio::net::TcpStream;
 use super::Connection;
 use super::connection_limit::ConnectionPermit;
 use super::half_close::HalfClose;
-use super::listeners::IDLE_USER_TIMEOUT;
 use crate::http1::buffered::Stream;
 
 /// A stream that runs over a TCP socket.
@@ -147,9 +146,8 @@ impl<S> Socket<S> {
 }
 
 impl<S: AsTcpStream> Socket<S> {
-    /// Updates the flush state and applies the short write timeout only while writes are blocked.
-    /// `TCP_USER_TIMEOUT` also limits keepalive, so a short value would close an idle connection after one
-    /// lost probe.
+    /// Updates the flush state and applies the write timeout only while writes are blocked.
+    /// `TCP_USER_TIMEOUT` also limits keepalive, which must find a dead client sooner.
     fn track_write<T>(&self, result: &Poll<io::Result<T>>, is_flush: bool) {
         let has_changed = match result {
             Poll::Pending => self.connection.flush_state.set_blocked(true),
@@ -157,9 +155,9 @@ impl<S: AsTcpStream> Socket<S> {
             Poll::Ready(_) => false,
         };
         if has_changed && let Some(write_timeout) = self.write_timeout {
-            let timeout = if result.is_pending() { write_timeout } else { IDLE_USER_TIMEOUT };
+            let timeout = result.is_pending().then_some(write_timeout);
             // This fails only if the connection is effectively closed.
-            let _ = SockRef::from(self.io.tcp()).set_tcp_user_timeout(Some(timeout));
+            let _ = SockRef::from(self.io.tcp()).set_tcp_user_timeout(timeout);
         }
     }
 }

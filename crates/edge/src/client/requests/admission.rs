@@ -30,6 +30,8 @@ pub(crate) struct RouteOptions {
     /// See [`Options::long_wait`].
     pub(crate) long_wait: bool,
     pub(crate) buffer_uploads: bool,
+    /// See [`Options::add_content_length`].
+    pub(crate) add_content_length: bool,
 }
 
 impl RouteOptions {
@@ -48,6 +50,7 @@ impl RouteOptions {
             preview,
             long_wait,
             buffer_uploads,
+            add_content_length,
             login_cookie: _,
             allow_preflight,
             rewrite_redirects,
@@ -63,6 +66,7 @@ impl RouteOptions {
             rewrite_redirects,
             long_wait,
             buffer_uploads,
+            add_content_length,
         })
     }
 }

@@ -1,51 +1,28 @@
-//! Buffers a request's body before an instance is picked, so that a slow client does not tie up an instance.
+//! Buffers a request's body before an instance is picked, so that a slow client does not tie up an instance,
+//! and so that a body of unknown length gets a length.
 //!
-//! Buffering never fails a request. If a limit is reached or a disk write fails, the rest of the body is
-//! streamed.
+//! If a limit is reached or a disk write fails, the rest of a body of known length is streamed. A body of
+//! unknown length is refused instead, because the application might take it for an empty one.
 
-use std::fs::File;
-use std::io::{self, Write};
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use http::header::{CONTENT_LENGTH, HeaderMap};
 use http_body::{Body, Frame, SizeHint};
 
+use super::admission::RouteOptions;
 use super::requested_host::Refusal;
-use super::upload_budget::{Budget, Reservation};
 use crate::assets::body::FileBody;
+use crate::client::spool::{Reservation, SpoolFile, SpoolSpace};
 use crate::http1::body::Incoming;
 use crate::upstream::upload::{BodyError, next_frame};
 
 /// A request's buffer is written to disk whenever it reaches this size.
-const MAX_MEMORY_BYTES: usize = 64 * 1024;
-const MAX_BODY_BYTES: u64 = 256 << 20;
-/// Maximum memory and disk space that all buffered uploads of an edge may use in total.
-const MAX_TOTAL_MEMORY_BYTES: u64 = 128 << 20;
-const MAX_DISK_BYTES: u64 = 1 << 30;
-/// Disk space that buffered uploads must leave free for the replicated log and for container images.
-const MIN_FREE_BYTES: u64 = 2 << 30;
-
-/// The memory and disk space that all workers share for buffering uploads. Uploads use unnamed temporary
-/// files, so a crash leaves no files behind.
-#[derive(Debug)]
-pub(crate) struct UploadSpace {
-    directory: PathBuf,
-    memory: Arc<Budget>,
-    disk: Arc<Budget>,
-}
-
-impl UploadSpace {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        let [memory, disk] =
-            [MAX_TOTAL_MEMORY_BYTES, MAX_DISK_BYTES].map(|limit| Arc::new(Budget::new(limit)));
-        Self { directory, memory, disk }
-    }
-}
+const MAX_MEMORY_BYTES: u64 = 64 * 1024;
+pub(in crate::client) const MAX_BODY_BYTES: u64 = 256 << 20;
 
 /// A partly or fully buffered body. Its start is on disk, the next part is in memory, and the rest is still
 /// unread.
@@ -54,53 +31,85 @@ pub(crate) struct BufferedBody {
     stored: Option<FileBody>,
     recent: Bytes,
     trailers: Option<Frame<Bytes>>,
+    /// Always has a known length.
     rest: Option<Incoming>,
     _memory: Reservation,
     _file: SpoolFile,
 }
 
-/// Whether to buffer a body. It must have a known length within the limit, because a body of unknown length
-/// may be part of a bidirectional stream.
-pub(in crate::client) fn is_suitable(body: &Incoming) -> bool {
-    body.size_hint().exact().is_some_and(|length| (1..=MAX_BODY_BYTES).contains(&length))
+/// Why a request cannot be forwarded.
+#[derive(Debug)]
+pub(in crate::client) enum BufferError {
+    Refused(Refusal),
+    /// A body of unknown length does not fit. Holds its unread part.
+    NoSpace(Incoming),
 }
 
-/// Reads as much of a body as there is space for. `timeout` limits the wait for each part.
+/// Whether a route buffers this body.
+pub(in crate::client) fn is_wanted(body: &Incoming, options: &RouteOptions) -> bool {
+    match body.size_hint().exact() {
+        Some(length) => options.buffer_uploads && (1..=MAX_BODY_BYTES).contains(&length),
+        None => options.add_content_length,
+    }
+}
+
+/// Reads as much of a body as there is space for. `timeout` limits the wait for each part. If the body had no
+/// length, adds it to `headers`.
 pub(in crate::client) async fn read(
-    body: Incoming,
-    space: &Arc<UploadSpace>,
+    (headers, body): (&mut HeaderMap, Incoming),
+    space: &SpoolSpace,
     client: IpAddr,
     timeout: Duration,
-) -> Result<Incoming, Refusal> {
-    let mut memory = Reservation::new(&space.memory, client);
-    if !memory.try_grow(body.size_hint().lower().min(MAX_MEMORY_BYTES as u64)) {
+) -> Result<Incoming, BufferError> {
+    let needs_length = body.size_hint().exact().is_none();
+    let mut memory = space.upload_memory(client);
+    if !memory.try_cover(body.size_hint().lower().min(MAX_MEMORY_BYTES)) {
         return Ok(body);
     }
-    let reservation = Reservation::new(&space.disk, client);
-    let mut file = SpoolFile { space: Arc::clone(space), file: None, length: 0, reservation };
+    let mut file = space.upload_file(client);
+    let mut has_disk_space = true;
     let mut rest = Some(body);
     let mut trailers = None;
     let mut recent = BytesMut::new();
-    while let Some(body) = &mut rest {
-        let frame =
-            tokio::time::timeout(timeout, next_frame(body)).await.map_err(|_| Refusal::BodyTimeout)?;
-        match frame.transpose().map_err(|_| Refusal::BadBody)?.map(Frame::into_data) {
-            Some(Ok(data)) => recent.extend_from_slice(&data),
-            Some(Err(frame)) => (trailers, rest) = (Some(frame), None),
-            None => rest = None,
-        }
-        if recent.len() >= MAX_MEMORY_BYTES {
-            let data = std::mem::take(&mut recent).freeze();
-            if let Err(error) = file.append(data.clone()).await {
-                tracing::debug!(%error, "cannot buffer more of an upload");
-                recent = data.into();
+    let mut length = 0;
+    while let Some(mut body) = rest.take() {
+        let frame = tokio::time::timeout(timeout, next_frame(&mut body))
+            .await
+            .map_err(|_| BufferError::Refused(Refusal::BodyTimeout))?;
+        match frame.transpose().map_err(|_| BufferError::Refused(Refusal::BadBody))?.map(Frame::into_data) {
+            Some(Ok(data)) => {
+                length += data.len() as u64;
+                recent.extend_from_slice(&data);
+            }
+            end => {
+                trailers = end.and_then(Result::err);
                 break;
             }
         }
+        if has_disk_space && recent.len() as u64 >= MAX_MEMORY_BYTES {
+            let data = std::mem::take(&mut recent).freeze();
+            if let Err(error) = file.append(data.clone()).await {
+                tracing::debug!(%error, "cannot write more of an upload to disk");
+                recent = data.into();
+                has_disk_space = false;
+            }
+        }
+        // Without disk space, a body that needs a length continues in memory.
+        if needs_length && (length > MAX_BODY_BYTES || !memory.try_cover(recent.len() as u64)) {
+            return Err(BufferError::NoSpace(body));
+        }
+        rest = Some(body);
+        if !needs_length && !has_disk_space {
+            break;
+        }
     }
-    let stored = file.file.take().map(|handle| FileBody::new(handle, 0, file.length));
+    if needs_length {
+        // In HTTP/1, a message with a length cannot have trailers.
+        trailers = None;
+        headers.insert(CONTENT_LENGTH, length.into());
+    }
     Ok(Incoming::Buffered(Box::new(BufferedBody {
-        stored,
+        stored: file.reader(),
         recent: recent.freeze(),
         trailers,
         rest,
@@ -132,37 +141,5 @@ impl BufferedBody {
         let stored = self.stored.as_ref().map_or(0, |stored| stored.remaining);
         let rest = self.rest.as_ref().map_or(0, |rest| rest.size_hint().lower());
         SizeHint::with_exact(stored + self.recent.len() as u64 + rest)
-    }
-}
-
-/// One request's file, and its share of the [`UploadSpace`].
-#[derive(Debug)]
-struct SpoolFile {
-    space: Arc<UploadSpace>,
-    file: Option<Arc<File>>,
-    length: u64,
-    reservation: Reservation,
-}
-
-impl SpoolFile {
-    async fn append(&mut self, data: Bytes) -> io::Result<()> {
-        let size = data.len() as u64;
-        let space = Arc::clone(&self.space);
-        let file = self.file.clone();
-        if !self.reservation.try_grow(size) {
-            return Err(io::ErrorKind::QuotaExceeded.into());
-        }
-        let write = move || -> io::Result<_> {
-            let disk = rustix::fs::statvfs(&space.directory)?;
-            if disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            let file = file.map_or_else(|| tempfile::tempfile_in(&space.directory).map(Arc::new), Ok)?;
-            file.as_ref().write_all(&data)?;
-            Ok(file)
-        };
-        self.file = Some(tokio::task::spawn_blocking(write).await??);
-        self.length += size;
-        Ok(())
     }
 }

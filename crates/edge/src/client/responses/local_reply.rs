@@ -12,6 +12,7 @@ use crate::client::headers::{
     FAILED_HEADER, FAILED_ONCE, FAILURE_CAUSE, INSTANCE_STOPPED, NO_LOCAL_INSTANCE,
 };
 use crate::client::requests::requested_host::Refusal;
+use crate::client::requests::upload_buffer::MAX_BODY_BYTES;
 use crate::outcome::Fault;
 
 /// The names that an edge uses to report a fault to a peer edge. A fault that is not listed here, or an
@@ -26,6 +27,8 @@ const FAULT_NAMES: [(Fault, &str); 3] = [
 pub(crate) enum LocalReply {
     /// The request is malformed or unsupported.
     Refused(Refusal),
+    /// The request body has no length, and the edge cannot buffer all of it.
+    LengthRequired,
     /// No routing table has been received yet.
     NotReady,
     /// The server of this node did not respond to a webhook.
@@ -84,6 +87,7 @@ impl LocalReply {
             }
             LocalReply::Refused(Refusal::BodyTimeout) => StatusCode::REQUEST_TIMEOUT,
             LocalReply::Refused(_) => StatusCode::BAD_REQUEST,
+            LocalReply::LengthRequired => StatusCode::LENGTH_REQUIRED,
             LocalReply::NotReady
             | LocalReply::NoServer
             | LocalReply::NoInstance(_)
@@ -117,6 +121,11 @@ impl LocalReply {
             }
             LocalReply::Refused(Refusal::BadBody) => "the request body cannot be read".to_owned(),
             LocalReply::Refused(Refusal::BodyTimeout) => "timed out waiting for the request body".to_owned(),
+            LocalReply::LengthRequired => format!(
+                "the request body has no length, and exceeds {} MiB or this node's free buffer space; send a \
+                 Content-Length header, or deploy {host} with `buffer_uploads = false`",
+                MAX_BODY_BYTES >> 20
+            ),
             LocalReply::NotReady => "this node has just started and has no routing table yet".to_owned(),
             LocalReply::NoServer => {
                 "the server of this node did not respond; the repository will be polled within a minute"
@@ -208,6 +217,7 @@ pub(crate) fn to_response(
         | LocalReply::UpgradeUnsupported
         | LocalReply::Misdirected
         | LocalReply::Forbidden
+        | LocalReply::LengthRequired
         | LocalReply::Challenge(_) => {}
     }
     response

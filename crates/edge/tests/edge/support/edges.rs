@@ -129,6 +129,7 @@ pub(crate) fn patient_limits() -> Limits {
         head_timeout: HOUR,
         idle_timeout: HOUR,
         body_timeout: HOUR,
+        send_timeout: HOUR,
         wait_timeout: HOUR,
         drain_timeout: HOUR,
         ..Limits::default()

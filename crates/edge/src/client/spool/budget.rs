@@ -1,4 +1,4 @@
-//! Limits the total size of buffered uploads, both overall and per client.
+//! Limits the total size of buffered bodies, both overall and per client.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -39,6 +39,11 @@ impl Budget {
 impl Reservation {
     pub(in crate::client) fn new(budget: &Arc<Budget>, client: IpAddr) -> Self {
         Self { budget: Arc::clone(budget), client: client_key(client), bytes: 0 }
+    }
+
+    /// Grows to `total` bytes if it is smaller. Returns whether it now covers them.
+    pub(in crate::client) fn try_cover(&mut self, total: u64) -> bool {
+        total <= self.bytes || self.try_grow(total - self.bytes)
     }
 
     /// Adds `bytes`, unless that exceeds the budget or the client's share of it.
