@@ -16,6 +16,7 @@ mod kernel;
 mod openapi;
 mod packages;
 mod projects;
+mod proxies;
 mod released;
 mod schema;
 mod servers;
