@@ -23,4 +23,5 @@ mod remove;
 mod repositories;
 mod resources;
 mod shared_domain;
+mod slow_readers;
 mod trust;

@@ -13,6 +13,8 @@ use tokio_util::io::ReaderStream;
 
 use crate::store::Store;
 
+const PART_BYTES: usize = 128 * 1024;
+
 pub(super) struct ArchiveWriter<'a> {
     store: &'a Store,
     /// Created when the first asset is added.
@@ -69,7 +71,7 @@ impl<'a> ArchiveWriter<'a> {
         let artifact = Artifact::bundle(hex::encode(self.hasher.finalize()), self.bytes_written);
         self.store.check_space(artifact.bytes).map_err(io::Error::other)?;
         self.store
-            .store(&artifact, ReaderStream::with_capacity(file, 128 * 1024))
+            .store(&artifact, ReaderStream::with_capacity(file, PART_BYTES))
             .await
             .map_err(io::Error::other)?;
         Ok(Some(StoredArchive { artifact, files: self.index.assets.len() as u64 }))
@@ -80,9 +82,13 @@ impl<'a> ArchiveWriter<'a> {
             Some(file) => file,
             None => self.file.insert(File::from_std(self.store.scratch_file()?)),
         };
-        self.hasher.update(bytes);
+        // Hash in parts, so that other tasks can run between the writes of a large file.
+        for part in bytes.chunks(PART_BYTES) {
+            self.hasher.update(part);
+            file.write_all(part).await?;
+        }
         self.bytes_written += bytes.len() as u64;
-        file.write_all(bytes).await
+        Ok(())
     }
 }
 

@@ -1,4 +1,7 @@
 //! Reads a log while it is being written and rotated.
+//!
+//! Streams do all file work on the blocking pool, because finding the last lines can mean scanning the whole
+//! log. They hold no thread while they wait for new lines or for their consumer.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -61,10 +64,7 @@ pub(crate) fn lines_with_fallback(
 }
 
 fn follow(reader: LogReader) -> impl Stream<Item = io::Result<LogLine>> + Send {
-    futures_util::stream::try_unfold(reader, |mut reader| async move {
-        let line = reader.next().await?;
-        Ok(line.map(|line| (line, reader)))
-    })
+    futures_util::stream::try_unfold(reader, LogReader::next)
 }
 
 /// Returns the last `n` lines of the log in `dir` as printable text.
@@ -96,36 +96,50 @@ struct LogReader {
     pending_lines: VecDeque<LogLine>,
 }
 
-impl LogReader {
-    async fn next(&mut self) -> io::Result<Option<LogLine>> {
-        loop {
-            if let Some(line) = self.pending_lines.pop_front() {
-                return Ok(Some(line));
-            }
-            // Check for an exit before reading, so that the final read cannot miss any lines.
-            let is_final_read = self.until == Until::Now || has_exited(&self.dir);
-            if self.cursor.is_none() {
-                self.cursor = Cursor::open(&self.dir, self.tail.unwrap_or(usize::MAX))?;
-            }
-            let step = match self.cursor.as_mut() {
-                Some(cursor) => cursor.step(&self.dir, &mut self.pending_lines)?,
-                None => ReadOutcome::Idle,
-            };
-            match step {
-                ReadOutcome::Read | ReadOutcome::Switched => {}
-                ReadOutcome::Idle if self.switch_to_retained_dir() => {}
-                ReadOutcome::Idle if is_final_read => return Ok(None),
-                ReadOutcome::Idle => {
-                    // A log that appears later is read from its beginning.
-                    self.tail = None;
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-            }
-        }
-    }
+enum Progress {
+    Advanced,
+    CaughtUp,
+    Finished,
 }
 
 impl LogReader {
+    async fn next(mut self) -> io::Result<Option<(LogLine, Self)>> {
+        loop {
+            if let Some(line) = self.pending_lines.pop_front() {
+                return Ok(Some((line, self)));
+            }
+            let progress;
+            (progress, self) = tokio::task::spawn_blocking(move || (self.read_block(), self)).await?;
+            match progress? {
+                Progress::Advanced => {}
+                Progress::CaughtUp => tokio::time::sleep(POLL_INTERVAL).await,
+                Progress::Finished => return Ok(None),
+            }
+        }
+    }
+
+    fn read_block(&mut self) -> io::Result<Progress> {
+        // Check for an exit before reading, so that the final read cannot miss any lines.
+        let is_final_read = self.until == Until::Now || has_exited(&self.dir);
+        if self.cursor.is_none() {
+            self.cursor = Cursor::open(&self.dir, self.tail.unwrap_or(usize::MAX))?;
+        }
+        let step = match self.cursor.as_mut() {
+            Some(cursor) => cursor.step(&self.dir, &mut self.pending_lines)?,
+            None => ReadOutcome::Idle,
+        };
+        Ok(match step {
+            ReadOutcome::Read | ReadOutcome::Switched => Progress::Advanced,
+            ReadOutcome::Idle if self.switch_to_retained_dir() => Progress::Advanced,
+            ReadOutcome::Idle if is_final_read => Progress::Finished,
+            ReadOutcome::Idle => {
+                // A log that appears later is read from its beginning.
+                self.tail = None;
+                Progress::CaughtUp
+            }
+        })
+    }
+
     /// Switches to the directory that the log has moved to. Returns `false` if the log has not moved.
     fn switch_to_retained_dir(&mut self) -> bool {
         let Some(retained_dir) =

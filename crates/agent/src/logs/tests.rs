@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::{LineSplitter, LogLine, MAX_LINE_BYTES, RotatedLog, Source, Until, last_lines, lines};
+use crate::testing::WAIT_TIMEOUT;
 
 fn write_text(log: &mut RotatedLog, text: &[u8]) {
     log.write(&LineSplitter::new(Source::Out).feed(7, text));
@@ -90,6 +91,23 @@ async fn follows_across_rotation_until_instance_exits() {
     std::fs::write(dir.path().join("exit.json"), b"{}").expect("write exit file");
     let remaining_lines: Vec<_> = stream.map(|l| l.expect("readable").bytes).collect().await;
     assert_eq!(remaining_lines, ["last"]);
+}
+
+#[tokio::test]
+async fn slow_log_does_not_block_the_runtime() {
+    // Opening a pipe blocks until it has a writer, as a long scan or a busy disk would.
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("log");
+    nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU).expect("create pipe");
+    let (has_run_tx, has_run_rx) = std::sync::mpsc::channel();
+    let disk = std::thread::spawn(move || {
+        let has_other_task_run = has_run_rx.recv_timeout(WAIT_TIMEOUT).is_ok();
+        std::fs::write(path, b"").expect("open pipe");
+        has_other_task_run
+    });
+    let mut stream = Box::pin(lines(dir.path().to_owned(), 2_000, Until::Now));
+    let _ = tokio::join!(biased; stream.next(), async { has_run_tx.send(()) });
+    assert!(disk.join().expect("no panic"), "the read held the runtime's only thread");
 }
 
 #[test]

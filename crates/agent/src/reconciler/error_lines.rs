@@ -10,6 +10,7 @@ use temps_core::command::Observation;
 use temps_core::model::{DeploymentId, ERROR_LINE_WINDOW, ErrorLines, InstanceId, Millis};
 use temps_core::text::log_level::LogLevel;
 use temps_core::version::LogFormat;
+use tokio::task::AbortHandle;
 
 use super::outbox::{Fact, FactKey};
 use super::{Event, Reconciler};
@@ -27,6 +28,9 @@ pub(super) struct ErrorCounts(BTreeMap<InstanceId, WorkerCount>);
 struct WorkerCount {
     deployment: DeploymentId,
     due_at: Instant,
+    /// The latest count. No other starts until it has finished, so a log that is slow to read is counted less
+    /// often.
+    task: Option<AbortHandle>,
     lines: Option<ErrorLines>,
 }
 
@@ -75,24 +79,32 @@ impl Reconciler {
                 state.active_deployment(task.instance.environment).filter(|d| d.watches_error_lines());
             let Some(deployment) = deployment.map(|d| d.id) else { continue };
             let count = known.remove(&id).filter(|count| count.deployment == deployment);
-            let mut count = count.unwrap_or(WorkerCount { deployment, due_at: now, lines: None });
+            let mut count = count.unwrap_or(WorkerCount { deployment, due_at: now, task: None, lines: None });
             if now >= count.due_at
+                && count.task.as_ref().is_none_or(AbortHandle::is_finished)
                 && self.local_instances.get(&id).is_some_and(|local| local.running().is_some())
             {
                 count.due_at = now + COUNT_INTERVAL;
                 let age = self.ledger.now().saturating_sub(task.instance.created_at);
                 let runtime = Arc::clone(&self.runtime);
                 let event_tx = self.event_tx.clone();
-                self.tasks.spawn(async move {
-                    if let Ok(Some(lines)) =
-                        tokio::time::timeout(COUNT_INTERVAL, read(&*runtime, id, age)).await
-                    {
+                count.task = Some(self.tasks.spawn(async move {
+                    if let Some(lines) = read(&*runtime, id, age).await {
                         let _ = event_tx.send(Event::ErrorLinesCounted(id, lines));
                     }
-                });
+                }));
             }
             self.error_counts.0.insert(id, count);
         }
+        // Keep the counts of workers that have left this node. The count of an old worker's busy log may finish
+        // only after its removal, and the new release is compared with it.
+        known.retain(|_, count| {
+            state
+                .deployments
+                .get(&count.deployment)
+                .is_some_and(|d| d.phase.is_active() && d.watches_error_lines())
+        });
+        self.error_counts.0.extend(known);
     }
 }
 
@@ -106,9 +118,6 @@ async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Op
     let mut count = 0;
     let mut oldest_age = 0;
     while let Some(line) = lines.try_next().await.ok()? {
-        // Yield to the scheduler periodically, because the log stream of a local process never yields by
-        // itself.
-        tokio::task::coop::consume_budget().await;
         let age = now.saturating_sub(line.at);
         line_count += 1;
         oldest_age = oldest_age.max(age);

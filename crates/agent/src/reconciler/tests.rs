@@ -2,6 +2,7 @@
 
 mod delta_bases;
 mod engine;
+mod error_lines;
 mod node;
 
 use std::collections::BTreeMap;

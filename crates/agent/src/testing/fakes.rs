@@ -40,6 +40,8 @@ pub(crate) struct FakeRuntime {
     pub(crate) start_errors: Mutex<VecDeque<StartError>>,
     /// Queue of errors that command health checks return. Once the queue is empty, checks pass.
     pub(crate) check_errors: Mutex<VecDeque<String>>,
+    /// Queue of streams that `logs` returns. Once the queue is empty, logs are empty.
+    pub(crate) log_streams: Mutex<VecDeque<BoxStream<'static, io::Result<LogLine>>>>,
     pub(crate) problem: Mutex<Option<String>>,
     /// The addresses that every instance listens on.
     pub(crate) addresses: Mutex<BTreeSet<SocketAddr>>,
@@ -59,6 +61,7 @@ impl FakeRuntime {
             instances: Mutex::default(),
             start_errors: Mutex::default(),
             check_errors: Mutex::default(),
+            log_streams: Mutex::default(),
             problem: Mutex::default(),
             addresses: Mutex::default(),
             is_hung: AtomicBool::new(false),
@@ -200,7 +203,7 @@ impl Runtime for FakeRuntime {
     }
 
     fn logs(&self, _: InstanceId, _: usize, _: Until) -> BoxStream<'static, io::Result<LogLine>> {
-        Box::pin(futures_util::stream::empty())
+        self.log_streams.lock().pop_front().unwrap_or_else(|| Box::pin(futures_util::stream::empty()))
     }
 }
 

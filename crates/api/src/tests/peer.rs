@@ -10,8 +10,8 @@ use temps_identity::tls::pinned_client_config;
 use temps_wire::peers::Peers;
 use temps_wire::proto::peer_client::PeerClient;
 use temps_wire::proto::{
-    ArtifactChunk, BuildLinesRequest, FetchArtifactRequest, FindImageRequest, InstanceLogsRequest,
-    NodeHistoryRequest,
+    ArtifactChunk, BuildLinesRequest, CommandInput, FetchArtifactRequest, FindImageRequest,
+    InstanceLogsRequest, NodeHistoryRequest, StartCommand,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -19,6 +19,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
 use super::cluster::{Cluster, digest, issue_identity};
+use super::timers::HANG_TIMEOUT;
 use crate::backends::Artifacts;
 
 /// Opens a gRPC channel without a client certificate.
@@ -138,4 +139,24 @@ async fn limits_each_peer_to_two_concurrent_artifact_reads() {
     }
     assert_eq!(remaining_bytes, 0);
     drop(second_stream);
+}
+
+/// The commands echo their input, so unread output fills the windows of both directions.
+#[tokio::test]
+async fn unread_streams_do_not_block_others_on_their_connection() {
+    static PART: Bytes = Bytes::from_static(&[7; 1 << 16]);
+    const PART_COUNT: usize = 256;
+    let cluster = Cluster::start(2).await;
+    let client = Peers::new(&cluster.nodes[1].identity).follow_client(NodeId(1), &cluster.nodes[0].address);
+    let echo = async || {
+        let start = CommandInput { start: Some(StartCommand::default()), ..CommandInput::default() };
+        let parts =
+            stream::repeat(CommandInput { typed: PART.clone(), ..CommandInput::default() }).take(PART_COUNT);
+        client.clone().run_command(stream::iter([start]).chain(parts)).await.unwrap().into_inner()
+    };
+    let read_last_stream = async {
+        let _unread_streams = futures_util::future::join_all((0..8).map(|_| echo())).await;
+        echo().await.filter(|output| std::future::ready(output.as_ref().unwrap().text == PART)).count().await
+    };
+    assert_eq!(tokio::time::timeout(HANG_TIMEOUT, read_last_stream).await, Ok(PART_COUNT));
 }

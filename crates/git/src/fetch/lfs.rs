@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::path::Path;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -13,6 +12,7 @@ use sha2::{Digest, Sha256};
 use temps_control::Download;
 use temps_deploy::{Code, Failure, escape};
 use temps_project::git::LfsFile;
+use tokio::io::AsyncWriteExt;
 use url::Url;
 
 use super::address::base;
@@ -105,15 +105,16 @@ fn find_action(response: &Value, file: &LfsFile) -> Result<Action, Failure> {
 async fn save(server: &Remote, action: Action, file: &LfsFile, directory: &Path) -> Result<(), Failure> {
     let mut response =
         send(server, &action.href, action.header.into_iter().flatten().collect(), None).await?;
-    let mut output = fs::File::create(directory.join(&file.oid))?;
+    let mut output = tokio::fs::File::create(directory.join(&file.oid)).await?;
     let (mut hasher, mut size) = (Sha256::new(), 0);
     while size <= file.size
         && let Some(chunk) = response.next_chunk().await.map_err(Failure::other)?
     {
         size += chunk.len() as u64;
         hasher.update(&chunk);
-        output.write_all(&chunk)?;
+        output.write_all(&chunk).await?;
     }
+    output.flush().await?;
     if size == file.size && format!("{:x}", hasher.finalize()) == file.oid {
         Ok(())
     } else {

@@ -10,7 +10,7 @@ use temps_core::model::{
 use super::Harness;
 use crate::testing::digest;
 
-fn deploy((project, source): (&str, &str)) -> Command {
+pub(super) fn deploy((project, source): (&str, &str)) -> Command {
     let bytes = if project == "small" { 1_000 } else { 1 << 20 };
     let (context, dockerfile) = (Artifact::bundle(digest(source), bytes), "Dockerfile".to_owned());
     let web = ProcessSpec { command: "./web".to_owned(), instances: 1, ..ProcessSpec::default() };
@@ -26,7 +26,7 @@ fn deploy((project, source): (&str, &str)) -> Command {
     }
 }
 
-fn state_after(deployments: [Command; 5]) -> ClusterState {
+pub(super) fn state_after(deployments: impl IntoIterator<Item = Command>) -> ClusterState {
     let facts = NodeFacts { runtime: Some(RuntimeKind::Docker), ..NodeFacts::default() };
     let setup = [
         Command::Init { domain: "localhost".to_owned(), token_hash: "00".to_owned() },

@@ -181,7 +181,7 @@ async fn open_log(
     }
     let address = state.nodes.get(&node).map(|n| n.control_addr.clone()).ok_or(OpenError::Removed)?;
     let request = BuildLinesRequest { deployment: id.0, follow, tail };
-    let mut client = context.peers.bulk_client(node, &address);
+    let mut client = context.peers.follow_client(node, &address);
     match tokio::time::timeout(RESPONSE_TIMEOUT, client.build_lines(request)).await {
         Ok(Ok(response)) => {
             let lines = response.into_inner();

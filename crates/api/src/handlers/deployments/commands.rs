@@ -148,7 +148,7 @@ pub(in crate::handlers) async fn start_on(
     }
     let start_message = CommandInput { start: Some(start), ..CommandInput::default() };
     let input = stream::iter([start_message]).chain(input).boxed();
-    let mut peer = context.peers.bulk_client(node.id, &node.control_addr);
+    let mut peer = context.peers.follow_client(node.id, &node.control_addr);
     let response = peer.run_command(input).boxed().await.map_err(|status| {
         Status::unavailable(format!("node {} cannot run the command: {}", node.name, status.message()))
     })?;

@@ -84,7 +84,9 @@ pub(crate) async fn logs(
         {
             lines.extend(stored_run_output(&state, id, tail).unwrap_or_default());
         }
-        let lines = filter.last_matches(lines, query.tail);
+        // The lines can add up to hundreds of megabytes.
+        let lines = tokio::task::spawn_blocking(move || filter.last_matches(lines, query.tail)).await;
+        let lines = lines.map_err(|error| Status::internal(format!("cannot filter the log: {error}")))?;
         Ok(stream::iter(lines.into_iter().map(Ok)).boxed())
     }
 }
@@ -323,7 +325,11 @@ async fn open_logs(
         follow: query.follow,
         tail: query.tail,
     };
-    match context.peers.bulk_client(node, &address).instance_logs(request).await {
+    let mut client = match query.follow {
+        true => context.peers.follow_client(node, &address),
+        false => context.peers.bulk_client(node, &address),
+    };
+    match client.instance_logs(request).await {
         Ok(response) => {
             response.into_inner().map(move |line| line.map(&to_log_line).map_err(|_| Disconnected)).boxed()
         }

@@ -1,0 +1,43 @@
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::{FutureExt, StreamExt, stream};
+use temps_core::command::{LOG_FORMAT, Observation};
+use temps_core::model::{DeploymentId, DesiredState, EnvironmentId, ObservedState, Phase, ReleaseId};
+use tokio::sync::oneshot;
+
+use super::Harness;
+use super::delta_bases::{deploy, state_after};
+use crate::logs::{LogLine, Source};
+use crate::testing::fakes::run_info;
+use crate::testing::instance_task;
+
+#[tokio::test]
+async fn slow_log_is_read_by_one_count_at_a_time_and_reported_even_after_its_worker_has_left() {
+    let mut worker = instance_task(DesiredState::Run, ObservedState::Starting);
+    (worker.process.http, worker.health) = (false, None);
+    let mut harness = Harness::with_running_instance(worker, run_info("first", None)).await;
+    let mut state = state_after([deploy(("shop", "a"))]);
+    state.deployments.get_mut(&DeploymentId(1)).unwrap().phase = Phase::Watching;
+    *harness.ledger.state.lock() = Arc::new(state);
+    harness.reconciler.assignment.log_format = LOG_FORMAT;
+    harness.reconciler.assignment.monitored_releases = [(EnvironmentId(1), [ReleaseId(1)].into())].into();
+    let (line_tx, line_rx) = oneshot::channel();
+    let slow_log = line_rx.map(|line| Ok(line.unwrap())).into_stream().boxed();
+    harness.runtime.log_streams.lock().extend([slow_log, stream::pending().boxed()]);
+
+    tokio::time::pause();
+    for minutes in 0..3 {
+        harness.reconciler.count_error_lines(Instant::now() + Duration::from_secs(60 * minutes));
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
+    tokio::time::resume();
+    assert_eq!(harness.runtime.log_streams.lock().len(), 1, "only one count has started");
+
+    harness.reconciler.assignment.instances.clear();
+    harness.reconciler.count_error_lines(Instant::now());
+    let (at, bytes) = (temps_ledger::wall_clock(), "ERROR job failed".into());
+    line_tx.send(LogLine { at, source: Source::Err, is_complete: true, bytes }).unwrap();
+    let is_count = |o: &Observation| matches!(o, Observation::ErrorLines { lines, .. } if lines.count == 1);
+    harness.run_until("the count is reported", |h| h.ledger.observations().iter().any(is_count)).await;
+}
