@@ -93,6 +93,12 @@ zone:
         Ok(records.lines().filter_map(|record| record.rsplit(' ').next()?.parse().ok()).collect())
     }
 
+    /// Returns the TTLs of a name's records, in seconds.
+    pub fn ttls(&self, name: &str) -> Result<BTreeSet<u32>> {
+        let records = self.read_zone(&[name])?;
+        Ok(records.lines().filter_map(|record| record.split(' ').nth(2)?.parse().ok()).collect())
+    }
+
     /// Returns all TXT records of `example.com`, each as a line of text.
     pub fn text_records(&self) -> Result<Vec<String>> {
         Ok(self

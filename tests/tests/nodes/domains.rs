@@ -1,5 +1,7 @@
 //! Custom domains and their certificates.
 
+mod dns_records;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
