@@ -227,3 +227,30 @@ fn changed_setting_needs_no_build() -> Result {
     );
     cluster.close()
 }
+
+/// The code that exports the secret is no part of an error message.
+#[test]
+#[ignore = "needs Docker"]
+fn generated_step_gets_a_secret_unchanged() -> Result {
+    let cluster = Cluster::start_with_default_timings(Backend::Docker, 1)?;
+    let (cli, (name, files)) = (cluster.cli(), PROJECTS[1]);
+    let dir = write_project(cluster.root(), name, files)?;
+    let (command, value) = ("printf %s \"$KEY\" > key && test -f ready", "\none $HOME \"\\n\ntwo.\n\n");
+    let path = Path::new(&dir).join("temps.toml");
+    fs::write(
+        &path,
+        format!("{}[build]\nsecrets = ['KEY']\ncommand = '{command}'\n", fs::read_to_string(&path)?),
+    )?;
+    cluster.set_secret(name, "production", "KEY", value)?;
+    let base_context = write_base_context(cluster.root())?;
+    for image in base_images(&cli.text(&["deploy", &dir, "--dry-run"])?) {
+        cluster.engine(0)?.build(image, &base_context)?;
+    }
+    let output = cli.run(&["deploy", &dir, "-y"])?;
+    let message = format!("the step `RUN … {command}` failed");
+    check!(output.stdout.contains(&message) || output.stderr.contains(&message), "{output:#?}");
+    fs::write(Path::new(&dir).join("ready"), "")?;
+    cli.text(&["deploy", &dir, "-y"])?;
+    check_eq!(cli.text(&["run", "-p", name, "--", "cat", "key"])?, value, "the secret");
+    cluster.close()
+}

@@ -72,10 +72,12 @@ fn variables_arrive_byte_for_byte() -> Result {
 fn values_arrive_byte_for_byte_on_containers() -> Result {
     with_cluster(Backend::Docker, |cluster| {
         let mut app = App::quick("v1")?.with_build_step("COPY busybox /bin/sh\nCOPY busybox /bin/cat");
-        let (mut arguments, secrets, files) =
+        let (mut arguments, mut secrets, files) =
             (awkward_values("BUILD"), awkward_values("API_SECRET"), awkward_values("AS_FILE"));
         // All build arguments together may have 16 KiB.
         arguments.values_mut().for_each(|value| value.truncate(8 << 10));
+        // BuildKit mounts no file for an empty secret.
+        secrets.retain(|_, value| !value.is_empty());
         for (name, value) in &arguments {
             app = app
                 .set(&format!("build.args.{name}"), value.as_str())?

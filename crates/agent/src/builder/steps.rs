@@ -78,7 +78,8 @@ impl StepParser {
         let Some(step) = &self.step else { return message.to_owned() };
         // Strip the secret mounts and `export` statements from a generated step, so that truncation does not
         // cut off the actual command.
-        let secret_exports = step.rsplit_once(")\"; ").filter(|(before, _)| before.contains("/run/secrets/"));
+        let secret_exports =
+            step.rsplit_once("%.}\"; }; ").filter(|(before, _)| before.contains("/run/secrets/"));
         let step = secret_exports.map_or_else(|| step.clone(), |(_, command)| format!("RUN … {command}"));
         let truncated_step: String = step.chars().take(MAX_STEP_CHARS).collect();
         let ellipsis = if step.chars().nth(MAX_STEP_CHARS).is_some() { "…" } else { "" };
