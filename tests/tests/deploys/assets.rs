@@ -7,7 +7,7 @@ use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::deployment::{Deployment, json_list};
+use temps_tests::cluster::deployment::{Deployment, deployment_number, json_list};
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::{check, check_eq, wait};
@@ -137,7 +137,10 @@ fn serves_old_assets_until_purged(cluster: &mut Cluster) -> Result {
 
     // Check the final error counts of a deployment during which one file is served from an archive and
     // another is missing.
-    let number = cluster.deploy_detached(&shop_app(4)?.set("rollback.watch", "15s")?)?;
+    let directory = cluster.write_app(&shop_app(4)?.set("rollback.watch", "15s")?)?;
+    let accepted =
+        cluster.cli().json(&["deploy", &directory, "-y", "--detach", "--accept", "no-password"])?;
+    let number = deployment_number(&accepted)?;
     cluster.await_deployment(number, "watching", DEPLOY_TIMEOUT, |deployment| {
         deployment.has_event("watching")
     })?;
