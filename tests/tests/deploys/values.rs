@@ -42,7 +42,7 @@ fn awkward_values(way: &str) -> Values {
     .into()
 }
 
-/// Returns what [`awkward_values`] become when each is read from standard input or a text file.
+/// Returns what [`awkward_values`] become when each is read as a secret.
 fn values_after_reading(way: &str) -> Values {
     let mut values = awkward_values(way);
     values.extend(["LINE", "BOM"].map(|name| (format!("{way}_{name}"), "word".to_owned())));
@@ -202,6 +202,7 @@ fn set_with_cli(cluster: &Cluster) -> Result<Values> {
 
     for (name, value) in awkward_values("STDIN") {
         pipe(cluster, &["env", "set", &format!("{name}=-")], &value)?;
+        expected.insert(name, value);
     }
     for (name, value) in awkward_values("PIPED") {
         pipe(cluster, &["secrets", "set", &name, "--allow-empty"], &value)?;
@@ -213,7 +214,7 @@ fn set_with_cli(cluster: &Cluster) -> Result<Values> {
     }
     let listing = cluster.cli().json(&["env", "list", "-p", "hello", "--show"])?;
     check_values(&serde_json::from_value(listing["variables"].clone())?, &expected, "`env list`")?;
-    expected.extend(["STDIN", "PIPED", "FILE"].into_iter().flat_map(values_after_reading));
+    expected.extend(["PIPED", "FILE"].into_iter().flat_map(values_after_reading));
     Ok(expected)
 }
 

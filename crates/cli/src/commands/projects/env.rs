@@ -23,8 +23,8 @@ pub enum EnvCommand {
     /// Set variables for the next deployment
     #[command(
         after_help = "Examples:\n  temps env set LOG_LEVEL=debug GREETING='say \"$HOME\"'\n  temps env set TLS_KEY=- < key.pem\n\n\
-        Arguments are used verbatim: no expansion, no unquoting, no trimming.\n\
-        `KEY=-` reads stdin as `temps secrets set` does: only a value of one line loses its final newline.\n\
+        Values are used verbatim: no expansion, no unquoting, no trimming.\n\
+        `KEY=-` reads all of stdin, including any trailing newline.\n\
         A literal `-` value can only be set from a file, with `temps env import`."
     )]
     Set {
@@ -63,7 +63,7 @@ pub enum EnvCommand {
         KEY=\"-----BEGIN KEY-----\n  MIIB\n  -----END KEY-----\"\n\n\
         Outside single quotes, `${NAME}`, `$NAME` and `${NAME:-default}` refer to a variable of an earlier line.\n\n\
         If these tools disagree about a line (for example, one with an unquoted `;`), nothing is set. The error shows\n\
-        the line number and a fix. `temps env set KEY=- < FILE` needs no quoting."
+        the line number and a fix. `temps env set KEY=- < FILE` sets any value verbatim."
     )]
     Import {
         /// The file, or - for stdin
@@ -118,7 +118,7 @@ fn parse_pairs(console: &mut Console, pairs: Vec<SecretArg>) -> Result<BTreeMap<
             if std::mem::replace(&mut stdin_consumed, true) {
                 return Err(Failure::usage("only one variable can be read from stdin"));
             }
-            value = text_file::decode_value(console.screen.read_input()?)
+            value = String::from_utf8(console.screen.read_input()?)
                 .map_err(|_| Failure::usage(format!("the value of {} is not valid UTF-8", escape(key))))?;
         }
         validate_variable(key, &value).map_err(Failure::usage)?;
