@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use http::header::{CONNECTION, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Request, Response, Uri, Version};
+use http::{Request, Response, StatusCode, Uri, Version};
 use http_body::Body;
 
 use super::attempts::hedge::Hedge;
@@ -177,6 +177,7 @@ async fn respond(
         pending.complete();
         options.expects_continue &= !matches!(incoming, Incoming::Buffered(_));
     }
+    let lacks_length = matches!(incoming, Incoming::Buffered(_)) && incoming.size_hint().exact().is_none();
     let apply_route = |route: &Route| {
         let withheld_from = route.access.withhold_password(requester, &mut headers);
         let new_uri = admission::rewrite_uri(route, requester, &parts.uri, &mut headers);
@@ -276,6 +277,13 @@ async fn respond(
             continue;
         };
         let counters = pending.respond(upstream.outcome, upstream.remainder);
+        // An application that succeeds without reading such a body has taken it for an empty one.
+        if lacks_length
+            && upstream.response.status() < StatusCode::BAD_REQUEST
+            && upload.as_ref().is_some_and(|upload| !upload.is_complete())
+        {
+            break context.reply(&LocalReply::LengthRequired, host.display_name(), active_request);
+        }
         let instance = session.and_then(|_| upstream.instance(worker));
         match &attempts.counters {
             Some(counters) if miss::is_file_missing(&call, &upstream.response) => {

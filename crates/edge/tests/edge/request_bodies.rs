@@ -8,7 +8,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
 use crate::streams::start_edge_pair_with;
-use crate::support::{App, Client, Edge, HOST, get, http2, wait_until, with_timeout};
+use crate::support::{App, Client, Edge, HOST, http2, wait_until, with_timeout};
 
 /// Starts an application that reads only `Content-Length` bytes, as Django does, and responds with that header
 /// and those bytes.
@@ -116,20 +116,33 @@ async fn abandoned_body_without_a_length_reaches_no_application() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn body_without_a_length_is_refused_if_it_does_not_fit() {
-    let (app, [edge, _]) = start_echo().await;
-    let mut client = Client::connect(edge.http).await;
-    client.send(chunked_head("")).await;
+async fn oversized_body_without_a_length_is_streamed_and_must_be_read() {
+    let app = App::with_script("counter", |mut conn| async move {
+        let head = conn.read_head().await.unwrap();
+        if head.path == "/ignore" {
+            conn.respond("200 OK", "0").await;
+            return std::future::pending().await;
+        }
+        let length = conn.read_body(&head).await.unwrap().len();
+        conn.respond("200 OK\r\nConnection: close", &length.to_string()).await;
+    })
+    .await;
     let mebibyte = chunk(&vec![b'x'; 1 << 20]);
-    for _ in 0..260 {
-        client.send(&mebibyte).await;
+    for edge in &start_edge_pair_with(&app, |route| route.options.add_content_length = true).await {
+        for path in ["/read", "/ignore"] {
+            let mut client = Client::connect(edge.http).await;
+            client.send(chunked_head("").replacen('/', path, 1)).await;
+            for _ in 0..260 {
+                client.send(&mebibyte).await;
+            }
+            client.send("0\r\n\r\n").await;
+            let response = client.read_response().await;
+            match path {
+                "/read" => assert_eq!(response.text(), (260 << 20).to_string()),
+                _ => assert_eq!(response.status, 411),
+            }
+        }
     }
-    client.send("0\r\n\r\n").await;
-    let response = client.read_response().await;
-    assert_eq!(response.status, 411);
-    assert!(response.text().contains("`buffer_uploads = false`"), "{}", response.text());
-    assert_eq!(app.request_count(), 0);
-    assert_eq!(get(edge.http, HOST, "/").await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

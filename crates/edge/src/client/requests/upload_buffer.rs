@@ -1,8 +1,8 @@
 //! Buffers a request's body before an instance is picked, so that a slow client does not tie up an instance,
 //! and so that a body of unknown length gets a length.
 //!
-//! If a limit is reached or a disk write fails, the rest of a body of known length is streamed. A body of
-//! unknown length is refused instead, because the application might take it for an empty one.
+//! If a limit is reached or a disk write fails, the rest of the body is streamed. An application may take a body
+//! that still has no length for an empty one, so its response counts only if it has read that body.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -22,7 +22,10 @@ use crate::upstream::upload::{BodyError, next_frame};
 
 /// A request's buffer is written to disk whenever it reaches this size.
 const MAX_MEMORY_BYTES: u64 = 64 * 1024;
-pub(in crate::client) const MAX_BODY_BYTES: u64 = 256 << 20;
+const MAX_BODY_BYTES: u64 = 256 << 20;
+/// A body without a length is streamed only if it is larger than all socket buffers on its way. Otherwise the edge
+/// could not tell whether the application has read it.
+const MIN_STREAMED_BYTES: u64 = 16 << 20;
 
 /// A partly or fully buffered body. Its start is on disk, the next part is in memory, and the rest is still
 /// unread.
@@ -31,7 +34,6 @@ pub(crate) struct BufferedBody {
     stored: Option<FileBody>,
     recent: Bytes,
     trailers: Option<Frame<Bytes>>,
-    /// Always has a known length.
     rest: Option<Incoming>,
     _memory: Reservation,
     _file: SpoolFile,
@@ -41,7 +43,7 @@ pub(crate) struct BufferedBody {
 #[derive(Debug)]
 pub(in crate::client) enum BufferError {
     Refused(Refusal),
-    /// A body of unknown length does not fit. Holds its unread part.
+    /// A body of unknown length can be neither buffered nor streamed. Holds its unread part.
     NoSpace(Incoming),
 }
 
@@ -54,7 +56,7 @@ pub(in crate::client) fn is_wanted(body: &Incoming, options: &RouteOptions) -> b
 }
 
 /// Reads as much of a body as there is space for. `timeout` limits the wait for each part. If the body had no
-/// length, adds it to `headers`.
+/// length and has ended, adds the length to `headers`.
 pub(in crate::client) async fn read(
     (headers, body): (&mut HeaderMap, Incoming),
     space: &SpoolSpace,
@@ -95,15 +97,19 @@ pub(in crate::client) async fn read(
             }
         }
         // Without disk space, a body that needs a length continues in memory.
-        if needs_length && (length > MAX_BODY_BYTES || !memory.try_cover(recent.len() as u64)) {
+        let is_full = match needs_length {
+            true => length > MAX_BODY_BYTES || !memory.try_cover(recent.len() as u64),
+            false => !has_disk_space,
+        };
+        if is_full && needs_length && length < MIN_STREAMED_BYTES {
             return Err(BufferError::NoSpace(body));
         }
         rest = Some(body);
-        if !needs_length && !has_disk_space {
+        if is_full {
             break;
         }
     }
-    if needs_length {
+    if needs_length && rest.is_none() {
         // In HTTP/1, a message with a length cannot have trailers.
         trailers = None;
         headers.insert(CONTENT_LENGTH, length.into());
@@ -139,7 +145,12 @@ impl BufferedBody {
 
     pub(crate) fn size_hint(&self) -> SizeHint {
         let stored = self.stored.as_ref().map_or(0, |stored| stored.remaining);
-        let rest = self.rest.as_ref().map_or(0, |rest| rest.size_hint().lower());
-        SizeHint::with_exact(stored + self.recent.len() as u64 + rest)
+        let buffered = stored + self.recent.len() as u64;
+        let Some(rest) = self.rest.as_ref().map_or(Some(0), |rest| rest.size_hint().exact()) else {
+            let mut hint = SizeHint::new();
+            hint.set_lower(buffered);
+            return hint;
+        };
+        SizeHint::with_exact(buffered + rest)
     }
 }

@@ -12,7 +12,6 @@ use crate::client::headers::{
     FAILED_HEADER, FAILED_ONCE, FAILURE_CAUSE, INSTANCE_STOPPED, NO_LOCAL_INSTANCE,
 };
 use crate::client::requests::requested_host::Refusal;
-use crate::client::requests::upload_buffer::MAX_BODY_BYTES;
 use crate::outcome::Fault;
 
 /// The names that an edge uses to report a fault to a peer edge. A fault that is not listed here, or an
@@ -27,7 +26,7 @@ const FAULT_NAMES: [(Fault, &str); 3] = [
 pub(crate) enum LocalReply {
     /// The request is malformed or unsupported.
     Refused(Refusal),
-    /// The request body has no length, and the edge cannot buffer all of it.
+    /// The request body has no length, does not fit into the buffer, and was not read by the application.
     LengthRequired,
     /// No routing table has been received yet.
     NotReady,
@@ -122,9 +121,8 @@ impl LocalReply {
             LocalReply::Refused(Refusal::BadBody) => "the request body cannot be read".to_owned(),
             LocalReply::Refused(Refusal::BodyTimeout) => "timed out waiting for the request body".to_owned(),
             LocalReply::LengthRequired => format!(
-                "the request body has no length, and exceeds {} MiB or this node's free buffer space; send a \
-                 Content-Length header, or deploy {host} with `buffer_uploads = false`",
-                MAX_BODY_BYTES >> 20
+                "{host} has not read the request body, which has no length and does not fit into this node's \
+                 buffer; send a Content-Length header"
             ),
             LocalReply::NotReady => "this node has just started and has no routing table yet".to_owned(),
             LocalReply::NoServer => {
