@@ -81,6 +81,11 @@ impl ImageManager {
                     self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
                     continue;
                 }
+                Err(error @ StartError::NoSpace(_)) => {
+                    // Containerd keeps the layers of an image that it could not unpack.
+                    self.untag(&self.tag_for(&artifact.digest)).await.map_err(start_error)?;
+                    return Err(error);
+                }
                 result => result?,
             }
             if let Some(engine_image_id) = self.find_and_tag(artifact, id).await? {
@@ -200,14 +205,8 @@ pub(super) async fn check_unpacked(output: BuildInfo) -> Result<(), Error> {
 }
 
 fn start_error(error: EngineError) -> StartError {
-    let reason = error.to_string();
-    match error {
-        EngineError::Unavailable { .. } => StartError::Unavailable(reason),
-        _ if DockerMessage::DiskFull.matches(&reason) => {
-            StartError::NoSpace(format!("no space on this node: {reason}"))
-        }
-        EngineError::NotFound(_) | EngineError::Conflict(_) | EngineError::Refused(_) => {
-            StartError::Failed(format!("the engine rejected the image: {reason}"))
-        }
+    match StartError::from(error) {
+        StartError::Failed(reason) => StartError::Failed(format!("the engine rejected the image: {reason}")),
+        error => error,
     }
 }

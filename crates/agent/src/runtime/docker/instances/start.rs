@@ -24,6 +24,9 @@ impl From<EngineError> for StartError {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Unavailable { .. } => StartError::Unavailable(error.to_string()),
+            _ if DockerMessage::DiskFull.matches(&error.to_string()) => {
+                StartError::NoSpace(format!("no space on this node: {error}"))
+            }
             EngineError::NotFound(reason) | EngineError::Conflict(reason) | EngineError::Refused(reason) => {
                 StartError::Failed(reason)
             }
