@@ -93,7 +93,15 @@ pub(crate) fn unsaved<'a>(
     environment: EnvironmentId,
     spec: &Spec,
 ) -> Vec<&'a UnsavedData> {
-    let places: BTreeSet<_> = state.instances_in(environment).flat_map(|i| &i.unsaved).collect();
+    unsaved_in(state.instances_in(environment), spec)
+}
+
+/// Like [`unsaved`], but for some of an environment's instances.
+pub(crate) fn unsaved_in<'a>(
+    instances: impl Iterator<Item = &'a crate::model::Instance>,
+    spec: &Spec,
+) -> Vec<&'a UnsavedData> {
+    let places: BTreeSet<_> = instances.flat_map(|i| &i.unsaved).collect();
     places
         .into_iter()
         .filter(|data| !is_disposable(&spec.disposable, &data.path))

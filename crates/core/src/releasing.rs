@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 pub use comparison::{Comparison, ValueChange};
 pub use deploy::{Deploy, GivenSettings};
-pub use harm::{Harm, OLDER_COMMIT, harms_of_stop};
+pub use harm::{Harm, OLDER_COMMIT, Scaling};
 
 use crate::apply::apply;
 use crate::command::{Basis, Command, Entry, LOG_FORMAT, Outcome, Rejection, Resource};

@@ -186,6 +186,7 @@ fn recognised_data_is_not_discarded(operator: &Operator<'_>) -> Result {
         reply.check_refused(harm)?;
     }
     operator.stop(&[])?.check_refused(harm)?;
+    operator.scale_to_zero()?.check_refused(harm)?;
     operator.check_protected("careless")?;
     operator.succeed(operator.deploy_image(&image, &[harm])?)?;
     store_order()?;

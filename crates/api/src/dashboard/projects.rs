@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect};
+use temps_core::releasing::Scaling;
 use temps_wire::proto::{
     CreateProjectRequest, Maintenance, NewSecret, PurgeAssetsRequest, RemoveEnvironmentRequest,
     ResetScaleRequest, RestartRequest, RollbackRequest, ScaleRequest, SetMaintenanceRequest,
@@ -15,7 +16,7 @@ use tonic::Status;
 use super::environment::reveal_values;
 use super::form::FormFields;
 use super::outcome::{OUTCOME_PURGED, OUTCOME_UNCHANGED, redirect_with_outcome};
-use super::release::{ReleaseForm, accepted_harms, confirm_stop};
+use super::release::{ReleaseForm, accepted_harms, confirm_scaling};
 use super::session::PostedForm;
 use super::{PageResult, command};
 use crate::auth::caller::Caller;
@@ -49,9 +50,15 @@ pub(super) async fn handle_action(
         };
         return form.handle(&context, session.caller, &format!("{path}/{action}"), &fields).await;
     }
-    if action == "stop"
-        && let Some(page) = confirm_stop(&context, &session.caller, (&project, &environment), &fields)
-    {
+    let counts = edited_counts(&fields)?;
+    let scaling = match action.as_str() {
+        "stop" => Some(Scaling::Stop),
+        "scale" => Some(Scaling::To(&counts)),
+        "unscale" => Some(Scaling::Reset(&[])),
+        _ => None,
+    };
+    let target = (project.as_str(), environment.as_str(), action.as_str());
+    if let Some(page) = scaling.and_then(|s| confirm_scaling(&context, &session.caller, target, s, &fields)) {
         return page;
     }
     if action == "remove" {
@@ -84,6 +91,14 @@ pub(super) async fn handle_action(
     redirect_with_outcome(&format!("{path}{tab}"), if no_change { OUTCOME_UNCHANGED } else { "" }, "")
 }
 
+fn edited_counts(fields: &FormFields) -> ApiResult<BTreeMap<String, u32>> {
+    let counts = edited_fields(fields, "instances.").map(|(process, n)| {
+        let invalid = |_| Status::invalid_argument(format!("{n:?} is not a valid number of instances"));
+        Ok((process.to_owned(), n.parse().map_err(invalid)?))
+    });
+    counts.collect()
+}
+
 /// Applies a change to an environment. Returns `true` if there was nothing to change.
 async fn apply_change(
     context: &ApiContext,
@@ -94,20 +109,12 @@ async fn apply_change(
 ) -> ApiResult<bool> {
     match action {
         "scale" => {
-            let counts = edited_fields(fields, "instances.").map(|(process, n)| {
-                let n = n.parse().map_err(|_| {
-                    Status::invalid_argument(format!("{n:?} is not a valid number of instances"))
-                })?;
-                Ok::<_, Status>((process.to_owned(), n))
-            });
-            let instances = counts.collect::<Result<BTreeMap<_, _>, _>>()?;
+            let instances = edited_counts(fields)?;
             if instances.is_empty() {
                 return Ok(true);
             }
-            let instances = instances.into_iter().collect();
-            Ok(Operations::scale(context, caller, ScaleRequest { project, environment, instances })
-                .await?
-                .no_change)
+            let request = ScaleRequest { project, environment, instances, accept: accepted_harms(fields) };
+            Ok(Operations::scale(context, caller, request).await?.no_change)
         }
         "variables" => {
             let name = fields.get("name").to_owned();
@@ -154,7 +161,12 @@ async fn apply_change(
             Ok(Operations::set_settings(context, caller, request).await?.no_change)
         }
         "unscale" => {
-            let request = ResetScaleRequest { project, environment, processes: Vec::new() };
+            let request = ResetScaleRequest {
+                project,
+                environment,
+                processes: Vec::new(),
+                accept: accepted_harms(fields),
+            };
             Ok(Operations::reset_scale(context, caller, request).await?.no_change)
         }
         "stop" => {

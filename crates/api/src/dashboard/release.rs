@@ -2,7 +2,7 @@
 
 use askama::Template;
 use temps_core::model::Role;
-use temps_core::releasing::{Harm, harms_of_stop};
+use temps_core::releasing::{Harm, Scaling};
 use temps_wire::proto::{
     Accepted, Comparison, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest,
 };
@@ -53,23 +53,20 @@ fn inputs(fields: &FormFields) -> Vec<(&str, &str)> {
         .collect()
 }
 
-/// Returns the page on which a person accepts the harms of a stop, if there are any that they have not accepted.
-pub(super) fn confirm_stop(
+/// Returns a page that asks about the harms of stopping or scaling, unless the form has accepted them all.
+pub(super) fn confirm_scaling(
     context: &ApiContext,
     caller: &Caller,
-    (project, environment): (&str, &str),
+    (project, environment, action): (&str, &str, &str),
+    scaling: Scaling<'_>,
     fields: &FormFields,
 ) -> Option<PageResult> {
     caller.grant.project_role(project).filter(|role| *role >= Role::Deployer)?;
-    let harms = harms_of_stop(
-        &context.ledger.state(),
-        project,
-        environment,
-        &accepted_harms(fields).into_iter().collect(),
-    );
+    let harms = scaling.harms(&context.ledger.state(), project, environment, &accepted_harms(fields));
     let comparison = Comparison { harms: harms.iter().map(harm_to_proto).collect(), ..Comparison::default() };
+    let verb = if matches!(scaling, Scaling::Stop) { "Stop" } else { "Scale" };
     let (question, path) =
-        (format!("Stop {project} / {environment}"), format!("/projects/{project}/{environment}/stop"));
+        (format!("{verb} {project} / {environment}"), format!("/projects/{project}/{environment}/{action}"));
     let page = ConfirmationPage { question, problem: None, comparison, path: &path, fields: inputs(fields) };
     Harm::refusal(&harms).map(|_| render(&page))
 }

@@ -1,7 +1,7 @@
 //! The changes that are refused unless the request names them. Each is easy to cause by accident, and would open
 //! an application, lose data or undo somebody's work.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Deploy, Intent, Request};
 use crate::container_data::{self, is_disposable, is_within};
@@ -33,19 +33,38 @@ impl Harm {
     }
 }
 
-/// Returns the harms of stopping an environment, which removes its containers as a deployment does.
-#[must_use]
-pub fn harms_of_stop(
-    state: &ClusterState,
-    project: &str,
-    name: &str,
-    accepted: &BTreeSet<String>,
-) -> Vec<Harm> {
-    let environment =
-        state.environment(project, name).filter(|e| e.status.is_active() && e.preview.is_none());
-    let unsaved =
-        environment.and_then(|e| Some(container_data::unsaved(state, e.id, &state.live_release(e)?.spec)));
-    unsaved.into_iter().flatten().map(|data| Harm::new(discard(data), accepted)).collect()
+/// A change of an environment's instance counts.
+#[derive(Clone, Copy, Debug)]
+pub enum Scaling<'a> {
+    Stop,
+    To(&'a BTreeMap<String, u32>),
+    /// Goes back to the counts in the release, for these processes or else for all.
+    Reset(&'a [String]),
+}
+
+impl Scaling<'_> {
+    /// Returns the harms of the change, which can remove containers as a deployment does.
+    #[must_use]
+    pub fn harms(self, state: &ClusterState, project: &str, name: &str, accepted: &[String]) -> Vec<Harm> {
+        let environment =
+            state.environment(project, name).filter(|e| e.status.is_active() && e.preview.is_none());
+        let Some((environment, live)) = environment.and_then(|e| Some((e, state.live_release(e)?))) else {
+            return Vec::new();
+        };
+        let shrinks = |process: &String| {
+            let new_count = match self {
+                Self::Stop => return true,
+                Self::To(counts) => counts.get(process).copied(),
+                Self::Reset(processes) if !processes.is_empty() && !processes.contains(process) => None,
+                Self::Reset(_) => live.spec.processes.get(process).map(|process| process.instances),
+            };
+            new_count.is_some_and(|count| count < environment.instance_count(&live.spec, process))
+        };
+        let instances = state.instances_in(environment.id).filter(|instance| shrinks(&instance.process));
+        let unsaved = container_data::unsaved_in(instances, &live.spec);
+        let accepted = accepted.iter().cloned().collect();
+        unsaved.into_iter().map(|data| Harm::new(discard(data), &accepted)).collect()
+    }
 }
 
 /// A request that replaces the release `from` with `to`.

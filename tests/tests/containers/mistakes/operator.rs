@@ -179,6 +179,24 @@ impl<'a> Operator<'a> {
         }
     }
 
+    pub(super) fn scale_to_zero(&self) -> Result<Reply> {
+        match self.interface {
+            Interface::Cli | Interface::Git => {
+                let output = self.cluster.cli().run(&["scale", "web=0", "-p", &self.project])?;
+                self.reply(output.code == 0, output.stdout + &output.stderr)
+            }
+            Interface::Http => self.post("scale", &json!({ "instances": { "web": 0 } })),
+            Interface::Dashboard => {
+                let (browser, path) = (self.browser()?, format!("/projects/{}/production", self.project));
+                browser.open(&dashboard::url_at(self.cluster, 0, &path))?;
+                browser.click("details:has(form[action$=\"/scale\"]) summary")?;
+                browser.fill_input("input[name='instances.web']", "0")?;
+                self.navigate(|| browser.click(&format!("form[action='{path}/scale'] button")))?;
+                self.confirm(&[])
+            }
+        }
+    }
+
     /// Builds an image whose name has no registry behind it.
     pub(super) fn image(&self, project: &str, build: &str) -> Result<String> {
         let name = format!("{}:1/{project}:{build}", self.cluster.host_ip());

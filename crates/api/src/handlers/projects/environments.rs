@@ -7,6 +7,7 @@ use temps_core::databases::routing::linked;
 use temps_core::legacy_defaults::{self, Target};
 use temps_core::model::{ClusterState, Environment, Maintenance, NodeId, Redacted, Role};
 use temps_core::problems::{Announcement, Owner, Problem};
+use temps_core::releasing::Scaling;
 use temps_core::workload::Workload;
 use temps_wire::conditions::is_implied_by_status;
 use temps_wire::proto::{
@@ -17,6 +18,7 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
+use super::lifecycle::check_scaling;
 use crate::auth::caller::{Caller, Principal};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
@@ -139,6 +141,8 @@ pub(crate) async fn scale(
 ) -> ApiResult<ScaleResponse> {
     limits::check_environment(&request.project, &request.environment)?;
     limits::check_names("process name", request.instances.keys())?;
+    let target = (request.project.as_str(), request.environment.as_str());
+    check_scaling(context, Scaling::To(&request.instances), target, &request.accept).await?;
     let command = Command::Scale {
         project: request.project,
         environment: request.environment,

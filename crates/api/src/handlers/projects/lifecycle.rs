@@ -2,7 +2,7 @@
 
 use temps_core::command::{Command, Lifecycle, Outcome};
 use temps_core::model::{ClusterState, EventId, EventKind, Grant, Receiver, Role};
-use temps_core::releasing::harms_of_stop;
+use temps_core::releasing::Scaling;
 use temps_wire::proto::{
     LifecycleChanged, RemoveEnvironmentRequest, RemoveProjectRequest, ResetScaleRequest,
     StartEnvironmentRequest, StopEnvironmentRequest,
@@ -22,11 +22,7 @@ pub(crate) async fn stop(
 ) -> ApiResult<LifecycleChanged> {
     let StopEnvironmentRequest { project, environment, accept } = request;
     limits::check_environment(&project, &environment)?;
-    let harms =
-        harms_of_stop(&*context.read_fresh().await?, &project, &environment, &accept.into_iter().collect());
-    if let Some(refusal) = releasing::refusal(&harms) {
-        return Err(refusal);
-    }
+    check_scaling(context, Scaling::Stop, (&project, &environment), &accept).await?;
     let command = Lifecycle::Stop { project: project.clone(), environment: environment.clone() };
     let receipt = context.propose(&caller, Command::Lifecycle(command)).await?;
     let state = context.ledger.state();
@@ -41,6 +37,17 @@ pub(crate) async fn stop(
         release: state.environment(&project, &environment).and_then(|e| Some(e.current?.0)),
         ..LifecycleChanged::default()
     })
+}
+
+/// Refuses a change of instance counts that does a harm which is not accepted.
+pub(super) async fn check_scaling(
+    context: &ApiContext,
+    scaling: Scaling<'_>,
+    (project, environment): (&str, &str),
+    accept: &[String],
+) -> ApiResult<()> {
+    let harms = scaling.harms(&*context.read_fresh().await?, project, environment, accept);
+    releasing::refusal(&harms).map_or(Ok(()), Err)
 }
 
 pub(crate) async fn start(
@@ -82,9 +89,10 @@ pub(crate) async fn reset_scale(
     caller: Caller,
     request: ResetScaleRequest,
 ) -> ApiResult<LifecycleChanged> {
-    let ResetScaleRequest { project, environment, processes } = request;
+    let ResetScaleRequest { project, environment, processes, accept } = request;
     limits::check_environment(&project, &environment)?;
     limits::check_names("process name", processes.iter())?;
+    check_scaling(context, Scaling::Reset(&processes), (&project, &environment), &accept).await?;
     let processes = processes.into_iter().collect();
     propose_change(context, &caller, Lifecycle::ResetScale { project, environment, processes }).await
 }

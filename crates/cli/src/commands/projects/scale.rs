@@ -8,6 +8,7 @@ use temps_wire::client::Api;
 use temps_wire::proto::{ResetScaleRequest, ScaleRequest};
 
 use crate::commands::Console;
+use crate::commands::deployments::AcceptArgs;
 use crate::exit::{Code, Failure};
 use crate::settings::Target;
 
@@ -24,11 +25,13 @@ pub struct ScaleArgs {
     reset: Option<Option<String>>,
     #[command(flatten)]
     target: Target,
+    #[command(flatten)]
+    accept: AcceptArgs,
 }
 
 pub(in crate::commands) async fn run(console: &mut Console, args: ScaleArgs) -> Result<Code, Failure> {
     if let Some(process) = args.reset {
-        return reset_scale(console, process, &args.target).await;
+        return reset_scale(console, process, &args.target, args.accept.accept).await;
     }
     let mut instances = BTreeMap::new();
     for (process, n) in &args.wanted {
@@ -40,9 +43,10 @@ pub(in crate::commands) async fn run(console: &mut Console, args: ScaleArgs) -> 
         project: console.project(&args.target)?,
         environment: console.environment(&args.target)?,
         instances,
+        accept: args.accept.accept,
     };
     let no_change = console.client()?.send(&request, Api::scale).await?.no_change;
-    let ScaleRequest { project, environment, instances } = request;
+    let ScaleRequest { project, environment, instances, .. } = request;
     if console.screen.is_json() {
         console
             .screen
@@ -62,14 +66,16 @@ async fn reset_scale(
     console: &mut Console,
     process: Option<String>,
     target: &Target,
+    accept: Vec<String>,
 ) -> Result<Code, Failure> {
     let request = ResetScaleRequest {
         project: console.project(target)?,
         environment: console.environment(target)?,
         processes: process.into_iter().collect(),
+        accept,
     };
     let no_change = console.client()?.send(&request, Api::reset_scale).await?.no_change;
-    let ResetScaleRequest { project, environment, processes } = request;
+    let ResetScaleRequest { project, environment, processes, .. } = request;
     if console.screen.is_json() {
         let value = json!({ "project": project, "environment": environment, "reset": processes, "no_change": no_change });
         console.screen.print_json(&value)?;
