@@ -4,6 +4,7 @@ pub(crate) mod anonymous;
 pub(crate) mod authenticate;
 pub(crate) mod authorize;
 pub(crate) mod caller;
+pub mod followers;
 pub(crate) mod gate;
 pub(crate) mod push_tokens;
 pub(crate) mod scope;

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tonic::{Code, Response, Status};
 
 use crate::auth::caller::Caller;
+use crate::auth::followers::Followers;
 use crate::auth::push_tokens::PushTokens;
 use crate::auth::security_log::RefusalLog;
 use crate::auth::sign_in_limiter::SignInLimiter;
@@ -101,6 +102,7 @@ pub struct ApiContext {
     pub uploads: Arc<UploadRecords>,
     /// Metrics history recorded by this node's edge.
     pub history: Arc<dyn MetricsHistory>,
+    pub followers: Arc<Followers>,
     pub sign_in_limiter: Arc<SignInLimiter>,
     pub refusals: Arc<RefusalLog>,
     /// The latest report from this node's edge. Holds the default value until the first report arrives.

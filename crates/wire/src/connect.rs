@@ -86,6 +86,10 @@ impl Dialer {
     /// Creates a channel that connects on first use and reconnects automatically. A connection is dropped
     /// after it has been silent for two `keep_alive` intervals.
     pub(crate) fn channel(self, keep_alive: Duration) -> Channel {
+        self.channel_with_window(keep_alive, STREAM_WINDOW)
+    }
+
+    pub(crate) fn channel_with_window(self, keep_alive: Duration, stream_window: u32) -> Channel {
         // The URI's host is used only in request headers. The dialer chooses the address to connect to.
         let uri = Uri::builder()
             .scheme("http")
@@ -97,7 +101,7 @@ impl Dialer {
             .http2_keep_alive_interval(keep_alive)
             .keep_alive_timeout(keep_alive)
             .keep_alive_while_idle(true)
-            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_stream_window_size(stream_window)
             .initial_connection_window_size(SHARED_CONNECTION_WINDOW)
             .connect_with_connector_lazy(self)
     }

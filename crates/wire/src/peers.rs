@@ -11,7 +11,7 @@ use temps_core::model::{ClusterState, NodeId};
 use tonic::transport::Channel;
 
 use crate::MAX_MESSAGE_BYTES;
-use crate::connect::{Dialer, NodeKeys};
+use crate::connect::{Dialer, NodeKeys, STREAM_WINDOW};
 use crate::proto::consensus::peer_client as consensus;
 use crate::proto::peer_client::PeerClient;
 use temps_identity::tls::{Credentials, HTTP2};
@@ -22,6 +22,8 @@ use temps_identity::{NodeIdentity, node_name};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Keep-alive interval. A connection that is silent for two intervals is dropped.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Flow-control window of a stream that a user reads, and may leave unread for any time.
+const FOLLOWED_WINDOW: u32 = 256 * 1024;
 
 /// Each traffic class has its own connection, so that a large transfer cannot delay a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,7 +129,8 @@ impl Peers {
                     keys: self.inner.keys.clone(),
                     next_ca: Arc::default(),
                 };
-                let channel = dialer.channel(KEEP_ALIVE_INTERVAL);
+                let window = if class == TrafficClass::Followed { FOLLOWED_WINDOW } else { STREAM_WINDOW };
+                let channel = dialer.channel_with_window(KEEP_ALIVE_INTERVAL, window);
                 channels.insert((node, class), (address.to_owned(), channel.clone()));
                 channel
             }

@@ -183,6 +183,7 @@ impl TestNode {
             engine_check: None,
             trusted_proxies: Arc::default(),
             uploads: Arc::default(),
+            followers: Arc::default(),
             sign_in_limiter: Arc::default(),
             refusals: Arc::default(),
             history: history.clone(),

@@ -1,5 +1,8 @@
 use temps_core::command::{Action, Command, Observation};
-use temps_core::model::{DeploymentId, EnvironmentId, Exit, InstanceId, NodeId, ObservedState, ReleaseId};
+use temps_core::model::{
+    DeploymentId, EnvironmentId, Exit, InstanceId, NodeId, ObservedState, ReleaseId, Role,
+};
+use temps_identity::token::ApiToken;
 use temps_ledger::Ledger;
 use temps_wire::client::Api;
 use temps_wire::proto::{LogLine, LogsRequest};
@@ -8,6 +11,7 @@ use tonic::Streaming;
 
 use super::cluster::{Cluster, deploy};
 use super::timers::HANG_TIMEOUT;
+use crate::auth::followers::MAX_FOLLOWED_LOGS;
 
 /// Starts an instance of deployment #1 on `node` and reports it as starting.
 pub(super) async fn start_instance(cluster: &Cluster, slot: u32, node: u64) {
@@ -148,6 +152,27 @@ async fn reports_unreachable_node() {
     cluster.nodes[1].stop().await;
     let notice = "temps: cannot read the log: node node-2 does not respond";
     assert_eq!(remaining_lines(shop_logs(&cluster, false, 10).await).await, ["a", notice]);
+}
+
+#[tokio::test]
+async fn one_token_follows_a_limited_number_of_logs() {
+    let cluster = Cluster::start(1).await;
+    deploy(&cluster.client(), "v1").await;
+    let (client, request) = (cluster.client(), LogsRequest { follow: true, ..shop_request() });
+    let mut streams = Vec::new();
+    for _ in 0..MAX_FOLLOWED_LOGS {
+        streams.push(client.send(&request, Api::logs).await.unwrap());
+    }
+    let refusal = client.send(&request, Api::logs).await.unwrap_err().to_string();
+    assert!(refusal.contains("already follows 100 logs"), "{refusal}");
+
+    let token = ApiToken::random(cluster.admin_token.fingerprint());
+    cluster.register_token("colleague", &token, Role::Viewer).await;
+    cluster.client_with_token(&token).send(&request, Api::logs).await.unwrap();
+
+    streams.pop();
+    let follow_again = async { while client.send(&request, Api::logs).await.is_err() {} };
+    timeout(HANG_TIMEOUT, follow_again).await.unwrap();
 }
 
 #[tokio::test]

@@ -149,6 +149,7 @@ impl Node {
             trusted_proxies: self.config.edge_trusted_proxies.iter().map(ToString::to_string).collect(),
             uploads: Arc::default(),
             history: Arc::new(HistoryAdapter::new(Arc::clone(&history))),
+            followers: Arc::default(),
             sign_in_limiter: Arc::default(),
             refusals: Arc::default(),
             edge: link.reports(),

@@ -43,10 +43,12 @@ pub(crate) async fn build_log(
     }
     let deployment = deployments::find(&state, id)?;
     if request.follow && is_build_pending(&state, deployment) {
-        let (tx, rx) = mpsc::channel(MAX_BUFFERED_LINES);
-        let follower = BuildFollower { context: context.clone(), id, tx, tail: request.tail };
-        tokio::spawn(follower.follow());
-        return Ok(context.stream_while_authorized(&caller, ReceiverStream::new(rx).boxed()));
+        return context.followers.admit(&caller, || {
+            let (tx, rx) = mpsc::channel(MAX_BUFFERED_LINES);
+            let follower = BuildFollower { context: context.clone(), id, tx, tail: request.tail };
+            tokio::spawn(follower.follow());
+            context.stream_while_authorized(&caller, ReceiverStream::new(rx).boxed())
+        });
     }
     let Some(BuildNode { node, .. }) = current_build_node(&state, deployment) else {
         return Err(Status::not_found(no_build_node_reason(&state, deployment)));

@@ -68,11 +68,13 @@ pub(crate) async fn logs(
     let query =
         LogQuery { environment: environment.id, process: request.process, selector, tail: request.tail };
     if request.follow {
-        let (tx, rx) = mpsc::channel(MAX_BUFFERED_LINES);
-        tokio::spawn(follow(context.clone(), query, tx));
-        let lines = ReceiverStream::new(rx)
-            .filter_map(move |line| std::future::ready(line.map(|line| filter.apply(line)).transpose()));
-        Ok(context.stream_while_authorized(&caller, lines.boxed()))
+        context.followers.admit(&caller, || {
+            let (tx, rx) = mpsc::channel(MAX_BUFFERED_LINES);
+            tokio::spawn(follow(context.clone(), query, tx));
+            let lines = ReceiverStream::new(rx)
+                .filter_map(move |line| std::future::ready(line.map(|line| filter.apply(line)).transpose()));
+            context.stream_while_authorized(&caller, lines.boxed())
+        })
     } else {
         let nodes = group_by_node(query.running_instances(&state).chain(query.exited_instances(&state)));
         // When filtering, fetch as many lines as possible, because matches may be far from the end of the
