@@ -5,7 +5,7 @@ pub mod builds;
 pub mod capacity;
 pub mod disk;
 pub mod drain;
-pub(crate) mod eligibility;
+pub mod eligibility;
 pub mod outage;
 pub mod public_addresses;
 pub mod reach;

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use temps_core::model::{DeploymentId, DesiredState, Exit, InstanceId, ObservedState, Source};
+use temps_core::model::{DeploymentId, DesiredState, Exit, InstanceId, ObservedState, ReleaseId, Source};
 use temps_core::nodes::assignment::InstanceTask;
+use temps_core::nodes::eligibility;
 use temps_core::version::LogFormat;
 
 use super::Reconciler;
@@ -28,12 +29,15 @@ impl Reconciler {
         Exit { error, disk_full: true, ..exit }
     }
 
-    /// Returns the exit with which to stop a deployment's new instance that fails its health check on a full disk.
+    /// Returns the exit with which to stop a deployment's new instance that does not become healthy on a full disk.
+    /// One that was healthy before may have filled the disk itself, so its release is judged as usual.
     pub(super) fn explain_failed_check(&mut self, id: InstanceId, health: &HealthStatus) -> Option<Exit> {
         let last_check = health.last_check.as_ref().filter(|_| health.observed != ObservedState::Ready)?;
         let instance = &self.excusable_task(id)?.instance;
         let deployment = self.assignment.known_deployments.get(&instance.deployment?)?;
-        let is_new = deployment.phase.is_active() && deployment.to == instance.release;
+        let was_ready =
+            instance.was_ready || self.local_instances.get(&id)?.health.observed == ObservedState::Ready;
+        let is_new = deployment.phase.is_active() && deployment.to == instance.release && !was_ready;
         (is_new && self.node_monitor.is_disk_full() && self.can_move(id)).then(|| Exit {
             error: Some(format!("not healthy ({last_check}), while the node's disk was full")),
             disk_full: true,
@@ -76,11 +80,10 @@ impl Reconciler {
     pub(super) fn explain_build_error(&mut self, deployment: DeploymentId, error: BuildError) -> BuildError {
         let task = self.assignment.builds.get(&deployment);
         // Only this node has the image of any other source.
-        let is_from_source = task.is_some_and(|task| matches!(task.source, Source::Build { .. }));
-        if is_from_source
+        if let Some(task) = task.filter(|task| matches!(task.source, Source::Build { .. }))
             && self.builds.failure_count(deployment) < Some(MAX_BUILD_FAILURES)
             && self.node_monitor.is_disk_full()
-            && self.has_peer_with_more_space()
+            && self.has_peer_with_more_space(task.release)
         {
             return BuildError::Transient(error.to_string());
         }
@@ -94,15 +97,17 @@ impl Reconciler {
     }
 
     fn can_move(&self, id: InstanceId) -> bool {
-        self.excusable_task(id).is_some_and(|task| task.volumes.is_empty()) && self.has_peer_with_more_space()
+        self.excusable_task(id).is_some_and(|task| {
+            task.volumes.is_empty() && self.has_peer_with_more_space(task.instance.release)
+        })
     }
 
-    fn has_peer_with_more_space(&self) -> bool {
-        self.ledger.state().up_nodes().any(|node| {
-            node.id != self.ledger.node()
-                && !node.cordoned
-                && node.facts.problem.is_none()
-                && node.facts.free_disk > self.node_monitor.condition.free_disk
+    fn has_peer_with_more_space(&self, release: ReleaseId) -> bool {
+        let state = self.ledger.state();
+        state.releases.get(&release).is_some_and(|release| {
+            eligibility::nodes_for(&state, release).any(|node| {
+                node.id != self.ledger.node() && node.facts.free_disk > self.node_monitor.condition.free_disk
+            })
         })
     }
 }

@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 
 use crate::model::{Artifact, ArtifactKind, ClusterState, Node, NodeStatus, Release, RuntimeKind, Spec};
 
+/// Returns the nodes on which an instance of a release could start now.
+pub fn nodes_for<'a>(state: &'a ClusterState, release: &'a Release) -> impl Iterator<Item = &'a Node> {
+    let requirements = Requirements::of_release(state, release);
+    state.nodes.values().filter(move |node| requirements.fits(node, Purpose::Start))
+}
+
 /// The requirements that a node must meet to run a workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requirements<'a> {

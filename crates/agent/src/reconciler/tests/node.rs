@@ -324,7 +324,7 @@ impl Harness {
         let mut harness = Self::new();
         // This file system has no free blocks.
         harness.reconciler.node_monitor.disk_paths = vec![if is_disk_full { "/proc" } else { "/" }.into()];
-        let mut state = super::delta_bases::state_after([]);
+        let mut state = super::delta_bases::state_after([super::delta_bases::deploy(("shop", "a"))]);
         let mut peer = state.nodes[&NodeId(1)].clone();
         (peer.id, peer.facts.free_disk) = (NodeId(2), Some(u64::MAX));
         state.nodes.insert(peer.id, peer);
@@ -367,17 +367,22 @@ async fn crash_is_attributed_to_the_disk_only_if_that_is_full() {
 }
 
 #[tokio::test]
-async fn new_instance_that_is_unhealthy_on_a_full_disk_is_stopped() {
-    for is_full in [true, false] {
+async fn new_instance_that_never_gets_healthy_on_a_full_disk_is_stopped() {
+    for (is_full, last_health, is_excused) in [
+        (true, ObservedState::Starting, true),
+        (false, ObservedState::Starting, false),
+        (true, ObservedState::Ready, false),
+    ] {
         let mut harness = Harness::in_rollout(is_full);
         harness.run_until_started().await;
+        harness.reconciler.local_instances.get_mut(&I7).expect("the instance").health.observed = last_health;
         let health =
             HealthStatus { last_check: Some("500".to_owned()), ..HealthStatus::new(ObservedState::Unready) };
         harness.reconciler.on_health_checked(I7, health);
         let is_judged = |h: &Harness| h.last_report().is_some_and(|report| report.0 > ObservedState::Ready);
         harness.run_until("failure reported", is_judged).await;
         let exit = harness.last_report().and_then(|report| report.2);
-        assert_eq!(exit.map(|exit| exit.disk_full), is_full.then_some(true));
+        assert_eq!(exit.map(|exit| exit.disk_full), is_excused.then_some(true));
     }
 }
 
@@ -395,6 +400,14 @@ async fn instance_without_space_is_given_up_unless_it_cannot_move() {
     harness.runtime.start_errors.lock().push_back(no_space());
     harness.run_until_started().await;
     assert_eq!(harness.runtime.call_count("start i7"), 2);
+
+    let mut harness = Harness::in_rollout(false);
+    let mut state = (**harness.ledger.state.lock()).clone();
+    state.nodes.get_mut(&NodeId(2)).expect("the peer").facts.runtime =
+        Some(temps_core::model::RuntimeKind::Process);
+    *harness.ledger.state.lock() = state.into();
+    harness.runtime.start_errors.lock().push_back(no_space());
+    harness.run_until_started().await;
 }
 
 #[tokio::test]
