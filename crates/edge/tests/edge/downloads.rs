@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::slow_clients::start_edge_pair;
-use crate::support::{App, Client, Edge, HOST, http2, patient_limits, with_timeout};
+use crate::support::{App, Client, Edge, HOST, http2, patient_limits, wait_until, with_timeout};
 
 /// About 25 MB, which is more than the sockets on its way can hold.
 static FILE: LazyLock<String> = LazyLock::new(|| (0..25_000).map(|n| format!("{n:01000}\n")).collect());
@@ -66,6 +66,21 @@ async fn application_finishes_its_response_while_the_client_pauses() {
         let (response, _) = http2::connect(edge.http).await.send_request(download, true).unwrap();
         with_timeout("the application finishes", written.acquire()).await.unwrap().forget();
         assert!(http2::read_body_text(response.await.unwrap().body_mut()).await == *FILE);
+    }
+}
+
+/// A rollout would otherwise wait for the client, and then count the request as aborted.
+#[tokio::test(flavor = "multi_thread")]
+async fn buffered_download_no_longer_occupies_its_instance() {
+    let (app, written) = start_app().await;
+    let limits = Limits { read_ahead_delay: Duration::from_millis(20), ..patient_limits() };
+    let [edge, _] = start_edge_pair(limits, &app).await;
+    for path in ["/sized", "/chunked"] {
+        let mut client = request(&edge, path).await;
+        with_timeout("the application finishes", written.acquire()).await.unwrap().forget();
+        let is_counted = || edge.release_counts(1).requests == 1 + u64::from(path == "/chunked");
+        wait_until("the request has left the instance", || edge.in_flight(1) == 0 && is_counted()).await;
+        assert!(client.read_response().await.text() == *FILE, "{path}");
     }
 }
 

@@ -96,9 +96,11 @@ pub(in crate::client) async fn read(
                 has_disk_space = false;
             }
         }
-        // Without disk space, a body that needs a length continues in memory.
         let is_full = match needs_length {
-            true => length > MAX_BODY_BYTES || !memory.try_cover(recent.len() as u64),
+            // Its first part is outside the memory budget, so that no other client can cause a form to be refused.
+            true if has_disk_space => length > MAX_BODY_BYTES,
+            // Without disk space, it continues in memory.
+            true => !memory.try_cover(recent.len() as u64),
             false => !has_disk_space,
         };
         if is_full && needs_length && length < MIN_STREAMED_BYTES {

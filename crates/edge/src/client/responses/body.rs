@@ -12,6 +12,7 @@ use http_body::{Body, Frame, SizeHint};
 use tracing::debug;
 
 use super::deferred_error::DeferredError;
+use super::download_buffer::BufferedDownload;
 use super::response_guard::{PolledFrame, ResponseGuard};
 use crate::assets::body::FileBody;
 use crate::client::connections::ActiveRequest;
@@ -66,6 +67,7 @@ impl ResponseBody {
 
     /// Drops the content. The request stays in progress until the empty body is sent.
     pub(crate) fn clear(&mut self) {
+        self.with_download(BufferedDownload::give_back);
         self.guard.iter_mut().for_each(ResponseGuard::count);
         let active_request = self.guard.as_mut().and_then(|guard| guard.active_request.take());
         *self = Self::text(Bytes::new(), active_request);
@@ -149,6 +151,58 @@ impl ResponseBody {
         self.record = record;
     }
 
+    fn with_download(&mut self, action: fn(&BufferedDownload, &mut ResponseGuard)) {
+        if let (BodyKind::Stream(Incoming::Download(download)), Some(guard)) = (&self.kind, &mut self.guard) {
+            action(download, guard);
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> PolledFrame {
+        if let Some(last_byte) = self.last_byte.take() {
+            return Poll::Ready(Some(Ok(Frame::data(last_byte))));
+        }
+        if let Some(pending_error) = &mut self.pending_error {
+            return pending_error.poll(cx).map(|error| error.map(Err));
+        }
+        if self.events.as_mut().is_some_and(|events| events.should_end(cx)) {
+            self.end_event_stream();
+        }
+        match &mut self.kind {
+            BodyKind::Text(text) if text.is_empty() => Poll::Ready(None),
+            BodyKind::Text(text) => {
+                let text = std::mem::take(text);
+                self.count_bytes(&text);
+                Poll::Ready(Some(Ok(Frame::data(text))))
+            }
+            BodyKind::File(file) if file.remaining == 0 => Poll::Ready(None),
+            BodyKind::File(file) => {
+                let chunk = ready!(file.poll_chunk(cx))?;
+                self.count_bytes(&chunk);
+                Poll::Ready(Some(Ok(Frame::data(chunk))))
+            }
+            BodyKind::Stream(incoming) => {
+                let polled = match &mut self.guard {
+                    Some(guard) => guard.poll_upstream(incoming, cx),
+                    None => Pin::new(&mut *incoming).poll_frame(cx),
+                };
+                match ready!(polled) {
+                    Some(Ok(frame)) => {
+                        let is_last = frame.is_trailers() || incoming.is_end_stream();
+                        Poll::Ready(Some(Ok(self.pass_on(frame, is_last))))
+                    }
+                    Some(Err(error)) => {
+                        self.on_error(error);
+                        self.poll(cx)
+                    }
+                    None => {
+                        self.finish();
+                        Poll::Ready(None)
+                    }
+                }
+            }
+        }
+    }
+
     fn finish(&mut self) {
         if let Some(record) = self.record.take() {
             record.mark_complete();
@@ -164,50 +218,10 @@ impl Body for ResponseBody {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
-        let this = &mut *self;
-        if let Some(last_byte) = this.last_byte.take() {
-            return Poll::Ready(Some(Ok(Frame::data(last_byte))));
-        }
-        if let Some(pending_error) = &mut this.pending_error {
-            return pending_error.poll(cx).map(|error| error.map(Err));
-        }
-        if this.events.as_mut().is_some_and(|events| events.should_end(cx)) {
-            this.end_event_stream();
-        }
-        match &mut this.kind {
-            BodyKind::Text(text) if text.is_empty() => Poll::Ready(None),
-            BodyKind::Text(text) => {
-                let text = std::mem::take(text);
-                this.count_bytes(&text);
-                Poll::Ready(Some(Ok(Frame::data(text))))
-            }
-            BodyKind::File(file) if file.remaining == 0 => Poll::Ready(None),
-            BodyKind::File(file) => {
-                let chunk = ready!(file.poll_chunk(cx))?;
-                this.count_bytes(&chunk);
-                Poll::Ready(Some(Ok(Frame::data(chunk))))
-            }
-            BodyKind::Stream(incoming) => {
-                let polled = match &mut this.guard {
-                    Some(guard) => guard.poll_upstream(incoming, cx),
-                    None => Pin::new(&mut *incoming).poll_frame(cx),
-                };
-                match ready!(polled) {
-                    Some(Ok(frame)) => {
-                        let is_last = frame.is_trailers() || incoming.is_end_stream();
-                        Poll::Ready(Some(Ok(this.pass_on(frame, is_last))))
-                    }
-                    Some(Err(error)) => {
-                        this.on_error(error);
-                        self.poll_frame(cx)
-                    }
-                    None => {
-                        this.finish();
-                        Poll::Ready(None)
-                    }
-                }
-            }
-        }
+        self.with_download(BufferedDownload::give_back);
+        let polled = self.poll(cx);
+        self.with_download(BufferedDownload::borrow_upstream);
+        polled
     }
 
     fn is_end_stream(&self) -> bool {
@@ -231,6 +245,7 @@ impl Body for ResponseBody {
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
+        self.with_download(BufferedDownload::give_back);
         let is_complete = match &self.kind {
             BodyKind::Text(_) => true,
             BodyKind::File(file) => file.remaining == 0,

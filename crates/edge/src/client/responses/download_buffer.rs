@@ -19,12 +19,14 @@ use http::header::CONTENT_TYPE;
 use http_body::{Body, Frame, SizeHint};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::response_guard::PolledFrame;
+use super::response_guard::{PolledFrame, ResponseGuard};
 use crate::assets::body::FileBody;
 use crate::client::headers::is_grpc;
 use crate::client::spool::SpoolFile;
 use crate::http1::body::Incoming;
 use crate::upstream::event_stream::is_event_stream;
+use crate::upstream::lease::Lease;
+use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::upload::BodyError;
 use crate::worker::Worker;
 
@@ -54,6 +56,8 @@ struct Queue {
     rest: Option<Incoming>,
     /// Set while the client waits for the application.
     waker: Option<Waker>,
+    /// The request's hold on its instance, between two polls. The task ends it once it has the whole body.
+    upstream: (Option<Lease>, Option<UpstreamConnection>),
     /// Keeps the disk space reserved after the task has finished.
     _file: Option<SpoolFile>,
 }
@@ -91,6 +95,17 @@ impl BufferedDownload {
             self._task = Some(AbortOnDropHandle::new(tokio::task::spawn_local(task)));
         }
         polled
+    }
+
+    /// Keeps the guard's lease and connection until [`Self::give_back`].
+    pub(super) fn borrow_upstream(&self, guard: &mut ResponseGuard) {
+        self.queue.borrow_mut().upstream = (guard.lease.take(), guard.connection.take());
+    }
+
+    pub(super) fn give_back(&self, guard: &mut ResponseGuard) {
+        let (lease, connection) = std::mem::take(&mut self.queue.borrow_mut().upstream);
+        guard.lease = guard.lease.take().or(lease);
+        guard.connection = guard.connection.take().or(connection);
     }
 
     pub(crate) fn is_end_stream(&self) -> bool {
@@ -160,6 +175,10 @@ async fn read_ahead(queue: Rc<RefCell<Queue>>, mut file: SpoolFile, delay: Durat
         frames.extend(last_frame);
     }
     let mut queue = queue.borrow_mut();
+    if rest.is_end_stream() && frames.iter().all(Result::is_ok) {
+        let (lease, _connection) = std::mem::take(&mut queue.upstream);
+        lease.iter().for_each(Lease::record_body_end);
+    }
     (queue.frames, queue.rest, queue._file) = (frames, Some(rest), Some(file));
     queue.wake();
 }
