@@ -14,7 +14,15 @@ fn main() -> ExitCode {
 }
 
 fn run() -> io::Result<ExitCode> {
-    let temps = std::env::current_exe()?.with_file_name(format!("temps{}", std::env::consts::EXE_SUFFIX));
+    let own_path = std::env::current_exe()?;
+    let temps = own_path.with_file_name(format!("temps{}", std::env::consts::EXE_SUFFIX));
+    // Copying this program onto the symbolic link overwrites `temps`. It would then start itself without end.
+    if temps == own_path {
+        let path = temps.display();
+        return Err(io::Error::other(format!(
+            "{path} was overwritten with this helper; install temps again"
+        )));
+    }
     let status = Command::new(&temps).arg("git-remote").args(std::env::args_os().skip(1)).status();
     let status = status.map_err(|error| {
         let path = temps.display();
