@@ -53,14 +53,14 @@ pub fn decode(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
 
 /// Decodes one value, such as a password or a key, from a file or standard input.
 ///
-/// A single line loses the line breaks at its end, because editors, `echo` and the Enter key add them. A value of
+/// A single line loses its line ending, because editors, `echo` and the Enter key add one. A value of
 /// several lines stays as it is: OpenSSH rejects a private key without its final newline.
 ///
 /// # Errors
 /// [`DecodeError`] if the bytes are not text.
 pub fn decode_value(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
     let text = decode_verbatim(bytes)?;
-    let line = text.trim_end_matches(['\r', '\n']);
+    let line = text.strip_suffix('\n').map_or(&*text, |line| line.trim_end_matches('\r'));
     Ok(if line.contains('\n') { text } else { line.to_owned() })
 }
 
@@ -104,7 +104,7 @@ mod tests {
         for (input, value) in [
             (" word \n", " word "),
             ("\u{feff}word\r\n", "word"),
-            ("word\n\n", "word"),
+            ("word\n\n", "word\n\n"),
             ("\n", ""),
             ("one\ntwo", "one\ntwo"),
             ("one\ntwo\n", "one\ntwo\n"),

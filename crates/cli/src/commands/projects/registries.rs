@@ -52,6 +52,7 @@ pub(in crate::commands) async fn run(
     match subcommand {
         RegistriesCommand::Add { host, user, password_file } => {
             let password = read_secret(console, password_file.as_deref())?;
+            let password = password.trim_end_matches(['\r', '\n']).to_owned();
             let request = SetRegistryRequest { host, user, password };
             if let Some(warning) = console.client()?.send(&request, Api::set_registry).await?.warning {
                 console.screen.warn(&escape(&warning));

@@ -266,6 +266,7 @@ impl SecretReader<'_> {
         };
         let secret = text_file::decode_value(bytes)
             .map_err(|_| Failure::usage(format!("the file passed to {flag}-file is not valid UTF-8")))?;
+        let secret = secret.trim_end_matches(['\r', '\n']).to_owned();
         if secret.is_empty() {
             return Err(Failure::usage(format!("the file passed to {flag}-file is empty")));
         }
