@@ -21,9 +21,9 @@ use crate::message::{self, AppendResponse, Envelope};
 use crate::transport::{Pipeline, TransportError};
 use crate::types::{LogId, TypeConfig};
 
-/// The most messages that await a response from one member. Entries that are written meanwhile share the next
-/// message.
-const MAX_IN_FLIGHT: usize = 4;
+/// The most messages that await a response from one member. Two let an entry follow a commit notification at once.
+/// More would split the entries of a busy log into smaller messages.
+const MAX_IN_FLIGHT: usize = 2;
 
 /// The destination and response timeout for messages.
 #[derive(Clone)]
