@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use temps_core::model::InstanceId;
 use temps_core::nodes::assignment::InstanceTask;
 use temps_ledger::Ledger;
@@ -147,8 +147,16 @@ impl InstanceLogs {
         // End the merged stream when the instance's output ends. A `None` item is appended to the output to
         // mark its end.
         let output = output.map(Some).chain(stream::iter([None]));
-        let merged = stream::select(output, self.failed_checks.new_lines(instance).map(Some));
-        failed_check.chain(merged.scan((), |_, line| std::future::ready(line))).boxed()
+        let new_lines = self.failed_checks.new_lines(instance);
+        let lines = async move {
+            let stored: Vec<_> = failed_check.collect().await;
+            // A response that is recorded while the stream starts comes from both sources.
+            let stored_at = stored.iter().flatten().next().map(|line| line.at);
+            let new_lines = new_lines.try_filter(move |line| std::future::ready(Some(line.at) != stored_at));
+            let merged = stream::select(output, new_lines.map(Some));
+            stream::iter(stored).chain(merged.scan((), |_, line| std::future::ready(line)))
+        };
+        stream::once(lines).flatten().boxed()
     }
 }
 
