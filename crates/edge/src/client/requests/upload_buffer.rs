@@ -100,7 +100,7 @@ pub(in crate::client) async fn read(
             // Its first part is outside the memory budget, so that no other client can cause a form to be refused.
             true if has_disk_space => length > MAX_BODY_BYTES,
             // Without disk space, it continues in memory.
-            true => !memory.try_cover(recent.len() as u64),
+            true => length > MAX_BODY_BYTES || !memory.try_cover(recent.len() as u64),
             false => !has_disk_space,
         };
         if is_full && needs_length && length < MIN_STREAMED_BYTES {
