@@ -63,7 +63,7 @@ async fn idempotency_key_applies_once_per_caller() {
     let first_response = send_request(&cluster.client_for_node(0)).await;
     let second_response = send_request(&cluster.client_for_node(1)).await;
     assert_eq!((first_response.deployment, first_response.no_change), (1, false));
-    assert_eq!(second_response, temps_wire::proto::Accepted { comparison: None, ..first_response });
+    assert_eq!(second_response, first_response);
     assert_eq!(cluster.log.state().deployments.len(), 1);
 
     let other_token = create_token(&cluster, "same-name", "other").await.unwrap();

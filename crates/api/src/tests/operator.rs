@@ -105,7 +105,11 @@ async fn variables_and_settings_can_be_set_before_anything_is_deployed() {
     assert!(!page.contains("CANARY"), "{page}");
     let values_page =
         browser.post(&format!("{base_path}/values"), &[("word", csrf_token.clone())], &[]).await;
-    assert!(values_page.status == 200 && values_page.text.contains(">CANARY</pre>"), "{}", values_page.text);
+    assert!(
+        values_page.status == 200 && values_page.text.contains(">CANARY</span></pre>"),
+        "{}",
+        values_page.text
+    );
     assert_eq!(browser.get("/projects/unknown/production").await.status, 404);
 }
 

@@ -111,7 +111,9 @@ async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> Api
         let state = context.read_fresh().await?;
         // A repeated request gets its first result, even if it would now be refused.
         if let Some(receipt) = caller.ledger_idempotency_key().and_then(|key| state.receipts.get(&key)) {
-            return respond(context, receipt, None);
+            let deployment = state.deployments.get(&DeploymentId(accepted_response(receipt)?.deployment));
+            let comparison = deployment.and_then(|deployment| Comparison::of_deployment(&state, deployment));
+            return respond(context, receipt, comparison.map(|found| view(&found, request, caller)));
         }
         let Prepared { command, comparison } =
             prepare(&state, &caller.name, request).map_err(|e| rejection_status(&e))?;
