@@ -190,8 +190,7 @@ impl<'a> Operator<'a> {
                 let (browser, path) = (self.browser()?, format!("/projects/{}/production", self.project));
                 browser.open(&dashboard::url_at(self.cluster, 0, &path))?;
                 browser.click("details:has(form[action$=\"/scale\"]) summary")?;
-                // WebDriver's code for Backspace removes the current count.
-                browser.fill_input("input[name='instances.web']", "\u{e003}0")?;
+                browser.evaluate("document.getElementsByName('instances.web')[0].value = '0'")?;
                 self.navigate(|| browser.click(&format!("form[action='{path}/scale'] button")))?;
                 self.confirm(&[])
             }
