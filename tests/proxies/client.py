@@ -39,7 +39,7 @@ def observe(case: Case, route: Route, is_http2: bool) -> Observation:
     # Unless the application sets the length, its server chooses the framing by the proxy's HTTP version.
     if not any("Content-Length" in argument for argument in case.arguments):
         seen.pop("response content-length", None)
-    if seen.get("response content-type") == "application/json":
+    if seen.get("response content-type") == "application/json" and body:
         report = json.loads(body)
         seen |= {f"request {name}": value for name, value in report.pop("headers").items()}
         seen |= {f"seen {name}": json.dumps(value) for name, value in report.items()}

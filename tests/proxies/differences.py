@@ -22,6 +22,8 @@ class Difference:
 
 DIFFERENCES: list[Difference] = [
     Difference("added headers", ".*", "request x-forwarded-host", AS_CADDY),
+    # Caddy streams a body without a length, and at times loses the response of Django, which does not read it.
+    Difference("added headers", ".*", "request x-forwarded-host", r"django\.example\.com"),
     Difference("added headers", "(?!host-with-port).*", "request x-forwarded-port", "80|443"),
     Difference("added headers", "host-with-port", "request x-forwarded-port", "8443"),
     Difference("added headers", ".*", "(request|response) x-request-id", "[0-9a-f-]{36}"),
