@@ -46,13 +46,25 @@ const STORIES: [Story; 8] = [
 #[test]
 #[ignore = "needs Docker"]
 fn ordinary_mistakes_do_no_harm_through_any_interface() -> Result {
-    let cluster = Cluster::start_with(Backend::Docker, 1, "60s")?;
     let interfaces = [Interface::Cli, Interface::Http, Interface::Dashboard, Interface::Git];
+    for_each_interface(Backend::Docker, &interfaces, run_table)
+}
+
+/// Tells the stories of one subject through each of `interfaces`, on one node.
+fn tell(backend: Backend, interfaces: &[Interface], stories: &[Story]) -> Result {
+    for_each_interface(backend, interfaces, |operator| Ok(run_stories(operator, stories)))
+}
+
+fn for_each_interface(
+    backend: Backend,
+    interfaces: &[Interface],
+    run: impl Fn(&Operator<'_>) -> Result<Vec<TestError>> + Sync,
+) -> Result {
+    let cluster = Cluster::start_with(backend, 1, "60s")?;
     let failures = Mutex::new(Vec::new());
     parallel::all(interfaces.len(), |index| {
         let operator = Operator::new(&cluster, interfaces[index])?;
-        let found =
-            run_table(&operator)?.into_iter().map(|failure| format!("{}: {failure}", operator.project));
+        let found = run(&operator)?.into_iter().map(|failure| format!("{}: {failure}", operator.project));
         failures.lock().extend(found);
         Ok(())
     })?;
@@ -66,8 +78,13 @@ fn run_table(operator: &Operator<'_>) -> Result<Vec<TestError>> {
     operator.store_order()?;
     operator.check_commit()?;
     let slips = SLIPS.into_iter().map(|(name, slip, harm)| make_slip(operator, slip, harm).context(name));
-    let stories = STORIES.into_iter().map(|(name, story)| story(operator).context(name));
-    Ok(slips.chain(stories).filter_map(Result::err).collect())
+    let mut failures: Vec<_> = slips.filter_map(Result::err).collect();
+    failures.extend(run_stories(operator, &STORIES));
+    Ok(failures)
+}
+
+fn run_stories(operator: &Operator<'_>, stories: &[Story]) -> Vec<TestError> {
+    stories.iter().filter_map(|(name, story)| story(operator).context(*name).err()).collect()
 }
 
 fn make_slip(operator: &Operator<'_>, slip: fn(&mut Site), harm: &str) -> Result {

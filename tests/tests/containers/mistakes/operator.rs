@@ -230,11 +230,11 @@ impl<'a> Operator<'a> {
         self.run(&["deploy", &self.repository.directory.to_string_lossy()], accept)
     }
 
-    fn reply(&self, has_succeeded: bool, text: String) -> Result<Reply> {
+    pub(super) fn reply(&self, has_succeeded: bool, text: String) -> Result<Reply> {
         Ok(Reply { number: has_succeeded.then(|| self.newest_deployment()).transpose()?, text })
     }
 
-    fn run(&self, command: &[&str], accept: &[&str]) -> Result<Reply> {
+    pub(super) fn run(&self, command: &[&str], accept: &[&str]) -> Result<Reply> {
         let mut arguments = [command, &["-p", &self.project, "-y"]].concat();
         arguments.extend((command != ["stop"]).then_some("--detach"));
         arguments.extend(accept.iter().flat_map(|name| ["--accept", name]));
@@ -243,19 +243,25 @@ impl<'a> Operator<'a> {
         self.reply(output.code == 0, output.stdout + &output.stderr)
     }
 
-    fn post(&self, action: &str, body: &Value) -> Result<Reply> {
+    pub(super) fn post(&self, action: &str, body: &Value) -> Result<Reply> {
+        let path = format!("projects/{}/environments/production/{action}", self.project);
+        let (status, text) = self.request(Method::POST, &path, body)?;
+        check!([200, 202, 409].contains(&status), "{status}: {text}");
+        self.reply(status != 409, text)
+    }
+
+    /// Returns the status and the body of the HTTP API's response. `path` follows `/api/v1/`.
+    pub(super) fn request(&self, method: Method, path: &str, body: &Value) -> Result<(u16, String)> {
         let node = &self.cluster.nodes[0];
         let root = std::fs::read_to_string(node.dir().join("identity/ca.pem"))?;
         let mut client = HttpClient::connect_tls(node.config.listen_addr, "cluster.temps.internal", &root)?;
-        let path = format!("/api/v1/projects/{}/environments/production/{action}", self.project);
         let bearer = format!("Bearer {}", self.cluster.cli().token);
         let headers = [("authorization", &*bearer), ("content-type", "application/json")];
-        let response = client.send(Method::POST, &path, &headers, &body.to_string())?;
-        check!([200, 202, 409].contains(&response.status), "{}: {}", response.status, response.text());
-        self.reply(response.status != 409, response.text())
+        let response = client.send(method, &format!("/api/v1/{path}"), &headers, &body.to_string())?;
+        Ok((response.status, response.text()))
     }
 
-    fn browser(&self) -> Result<&Chrome> {
+    pub(super) fn browser(&self) -> Result<&Chrome> {
         self.browser.as_ref().ok_or_else(|| TestError::new("this operator has no browser"))
     }
 
@@ -265,7 +271,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Submits a form of a page, and waits for the confirmation.
-    fn press(&self, page: &str, action: &str, fields: &[(&str, &str)]) -> Result {
+    pub(super) fn press(&self, page: &str, action: &str, fields: &[(&str, &str)]) -> Result {
         let browser = self.browser()?;
         browser.open(&dashboard::url_at(self.cluster, 0, page))?;
         for (name, value) in fields {
@@ -276,7 +282,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Confirms the open comparison, without the browser's own check of the boxes.
-    fn confirm(&self, accept: &[&str]) -> Result<Reply> {
+    pub(super) fn confirm(&self, accept: &[&str]) -> Result<Reply> {
         let browser = self.browser()?;
         let shown = browser.text("body")?;
         browser.evaluate(&format!(
@@ -290,7 +296,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Waits for the page that `click` leads to.
-    fn navigate(&self, click: impl FnOnce() -> Result) -> Result {
+    pub(super) fn navigate(&self, click: impl FnOnce() -> Result) -> Result {
         let browser = self.browser()?;
         browser.evaluate("window.isOld = true")?;
         click()?;
