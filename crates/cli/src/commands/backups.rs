@@ -5,25 +5,24 @@ mod exposures;
 mod recover;
 mod recovery;
 pub(super) mod recovery_key;
+mod save;
 pub(crate) mod search;
 
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use temps_core::text;
 use temps_identity::recovery::RecoverySecret;
 use temps_project::text_file;
 use temps_wire::backup::{Backup, BackupSummary};
-use temps_wire::client::Client;
-use temps_wire::proto::SaveBackupRequest;
 
 pub(super) use self::destinations::{BucketArgs, make_default, note_bucket_in_endpoint};
 pub use self::recover::{RecoverArgs, RecoveryRequest, recover};
+pub(super) use self::save::download;
 pub use self::search::{BackupSearch, Destination, FoundBackup};
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::{ConfirmArgs, replace_private_file};
+use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct BackupsArgs {
@@ -87,7 +86,7 @@ enum BackupsCommand {
 
 pub(super) async fn run(console: &mut Console, args: BackupsArgs) -> Result<Code, Failure> {
     match args.command.unwrap_or(BackupsCommand::List) {
-        BackupsCommand::Save { file } => save(console, &file).await,
+        BackupsCommand::Save { file } => save::run(console, &file).await,
         BackupsCommand::Add(args) => destinations::add(console, *args).await,
         BackupsCommand::Protect { name, consent } => destinations::protect(console, name, consent).await,
         BackupsCommand::List => destinations::list(console).await,
@@ -95,38 +94,6 @@ pub(super) async fn run(console: &mut Console, args: BackupsArgs) -> Result<Code
         BackupsCommand::Rm { name } => destinations::remove(console, name).await,
         BackupsCommand::Check { file, key_file } => check(console, &file, &key_file),
     }
-}
-
-pub(super) async fn download(client: &Client) -> Result<Vec<u8>, Failure> {
-    let backup = client
-        .call(|mut api| async move {
-            let mut chunks = api.save_backup(SaveBackupRequest {}).await?.into_inner();
-            let mut backup = Vec::new();
-            while let Some(chunk) = chunks.message().await? {
-                backup.extend_from_slice(&chunk.data);
-            }
-            Ok(tonic::Response::new(backup))
-        })
-        .await?;
-    Ok(backup)
-}
-
-async fn save(console: &mut Console, file: &Path) -> Result<Code, Failure> {
-    let backup = download(&console.client()?).await?;
-    if file == Path::new("-") {
-        console.screen.write_stdout(&backup)?;
-        return Ok(Code::Success);
-    }
-    let path = console.cwd.join(file);
-    replace_private_file(&path, &backup)?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "file": file, "bytes": backup.len() }))?;
-    } else {
-        let name = escape(&file.display().to_string());
-        console.screen.print(&format!("Saved a backup to {name} ({}).", text::bytes(backup.len() as u64)))?;
-        console.screen.note(&format!("Verify it with  temps backups check {name} --key-file KEY"));
-    }
-    Ok(Code::Success)
 }
 
 fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Failure> {
