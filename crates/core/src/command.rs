@@ -231,6 +231,8 @@ pub enum Command {
         environment: String,
         /// The maintenance response, or `None` to turn maintenance mode off.
         on: Option<Maintenance>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     AddDomain {
         project: String,
@@ -260,9 +262,11 @@ pub enum Command {
     },
     /// Configures the ACME server, or disables ACME if `None`.
     SetAcme {
-        /// ACME settings, without account credentials. The existing account is kept if the directory URL and
-        /// contact are unchanged.
+        /// ACME settings, without account credentials. The existing account is kept if the directory URL is
+        /// unchanged and there is no new external account binding.
         acme: Option<Acme>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Retries a failed certificate order immediately.
     RetryCertificate {

@@ -141,14 +141,14 @@ async fn failed_sign_ins_are_indistinguishable_and_rate_limited() {
     assert_eq!(error.code(), Code::ResourceExhausted, "the lockout also applies to the correct password");
 
     let disable_anna_command =
-        Access::UpdateUser { user: anna_id, grant: None, disabled: Some(true), code: None };
+        Access::UpdateUser { user: anna_id, grant: None, disabled: Some(true), code: None, basis: None };
     let ben_code = invite_user(&cluster, "ben", Role::Viewer).await.1;
     let ben_session = session(redeem_code(context, &ben_code, None, PASSWORD, None, None).await.unwrap());
     cluster.write(Command::Access(disable_anna_command)).await;
     assert!(authenticate_session(context, &ben_session, None).await.is_some());
     let ben_id = cluster.log.state().people.find_by_name("ben").unwrap().id;
     let disable_ben_command =
-        Access::UpdateUser { user: ben_id, grant: None, disabled: Some(true), code: None };
+        Access::UpdateUser { user: ben_id, grant: None, disabled: Some(true), code: None, basis: None };
     cluster.write(Command::Access(disable_ben_command)).await;
     assert!(
         authenticate_session(context, &ben_session, None).await.is_none(),

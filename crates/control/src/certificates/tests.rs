@@ -215,7 +215,7 @@ async fn cluster_with_certificate(server: &MockAcmeServer, name: &str) -> (Arc<M
     let (certificate, id) = test_certificate(name);
     let [project, environment, name] = ["shop", "production", name].map(str::to_owned);
     write(&ledger, Command::AddDomain { project, environment, name }).await;
-    write(&ledger, Command::SetAcme { acme: Some(server.acme_settings()) }).await;
+    write(&ledger, Command::SetAcme { acme: Some(server.acme_settings()), basis: None }).await;
     write(&ledger, Command::Certify(AcmeUpdate::Issued(certificate))).await;
     (ledger, id)
 }

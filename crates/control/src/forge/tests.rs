@@ -37,6 +37,7 @@ pub(crate) fn connect(forge: Forge, mock: &MockHttpServer, secret: &RepositorySe
         app_id: secret.app_key.as_ref().map(|_| "123".to_owned()),
         root_cert: None,
         allow_private: true,
+        basis: None,
     }))
 }
 

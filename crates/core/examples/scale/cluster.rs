@@ -122,7 +122,7 @@ impl Cluster {
 
     pub(crate) fn set_maintenance(&mut self, environment: u64, maintenance: Option<Maintenance>) {
         let (project, environment) = (format!("project-{environment}"), "production".to_owned());
-        self.write(Command::SetMaintenance { project, environment, on: maintenance });
+        self.write(Command::SetMaintenance { project, environment, on: maintenance, basis: None });
     }
 
     /// Applies plans and simulated node reports until all deployments have finished and all instances are

@@ -28,7 +28,7 @@ impl ApplyContext<'_> {
         match access {
             Access::RevokeToken { token } => self.revoke_token(*token),
             Access::AddUser { name, grant, code } => self.add_user(name, grant, code),
-            Access::UpdateUser { user, grant, disabled, code } => {
+            Access::UpdateUser { user, grant, disabled, code, .. } => {
                 self.update_user(*user, grant.as_ref(), *disabled, code.as_ref())
             }
             Access::RemoveUser { user } => self.remove_user(*user),

@@ -176,10 +176,10 @@ impl ApplyContext<'_> {
             Command::ForgetClusterDomain { name } => self.forget_cluster_domain(name),
             Command::PutCertificate(certificate) => self.put_certificate(certificate),
             Command::RemoveCertificate { certificate } => self.remove_certificate(*certificate),
-            Command::SetAcme { acme } => self.set_acme(acme.as_ref()),
+            Command::SetAcme { acme, .. } => self.set_acme(acme.as_ref()),
             Command::RetryCertificate { name } => self.retry_certificate(name),
             Command::Certify(update) => self.acme_update(update),
-            Command::SetMaintenance { project, environment, on } => {
+            Command::SetMaintenance { project, environment, on, .. } => {
                 self.set_maintenance(project, environment, on.as_ref())
             }
             Command::AddChannel(channel) => self.add_channel(channel),

@@ -428,11 +428,13 @@ fn maintenance_mode_appears_in_routes_and_events() {
         project: "shop".to_owned(),
         environment: "production".to_owned(),
         on: Some(Maintenance { message: message.map(str::to_owned), retry_after }),
+        basis: None,
     };
     let disable_command = || Command::SetMaintenance {
         project: "shop".to_owned(),
         environment: "production".to_owned(),
         on: None,
+        basis: None,
     };
     assert_eq!(cluster.write_err(enable_command(None, 60)), r#"there is no project "shop""#);
     cluster.succeed(deploy('a', spec()));

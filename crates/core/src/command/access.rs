@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Basis;
 use crate::model::{Grant, Index, Millis, Redacted, SessionId, TokenId, UserId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +50,8 @@ pub enum Access {
         disabled: Option<bool>,
         /// A password reset code. Setting it clears the password and the second factor, and ends the user's sessions.
         code: Option<NewCode>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Removes a user and their sessions.
     #[serde(rename = "remove_person")]

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::Basis;
 use crate::model::{AddressMethod, Index, NodeId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +16,8 @@ pub enum AddressCommand {
         address: String,
         /// How the address is moved between nodes.
         method: AddressMethod,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Stops managing an address. The provider keeps its last configuration.
     Remove { address: String },

@@ -1,9 +1,9 @@
-//! Ties a request for a release to the state against which it was checked.
+//! Ties a request to the state against which it was checked, or with which it was merged.
 
 use serde::{Deserialize, Serialize};
 
-use super::Command;
-use crate::model::{ClusterState, DeploymentId, Environment, EnvironmentId, ReleaseId};
+use super::{Access, AddressCommand, Command, NewRepository, RepositoryCommand};
+use crate::model::{ClusterState, DeploymentId, Environment, EnvironmentId, ReleaseId, Repository};
 
 /// What the node that proposed a command had seen. If that has changed, the command is rejected as stale, and the
 /// node checks the request again.
@@ -23,6 +23,9 @@ pub enum Basis {
     /// The cluster's revision. It is used for a command that is expected to be rejected, and is proposed only
     /// so that the audit log has it.
     Revision(u64),
+    /// A fingerprint of the settings that the command replaces, and from which it has copied the fields that
+    /// the request left out.
+    Record(u64),
 }
 
 impl Basis {
@@ -38,11 +41,32 @@ impl Basis {
 }
 
 impl Command {
+    /// Ties a command that was merged with a record of `state` to that record, so that it cannot undo a
+    /// concurrent change. Other commands are returned unchanged.
+    #[must_use]
+    pub fn based_on_record(mut self, state: &ClusterState) -> Self {
+        let record = self.record_fingerprint(state).filter(|_| state.format().merges_records());
+        if let Self::SetAcme { basis, .. }
+        | Self::SetMaintenance { basis, .. }
+        | Self::Access(Access::UpdateUser { basis, .. })
+        | Self::Addresses(AddressCommand::Add { basis, .. })
+        | Self::Repositories(RepositoryCommand::Connect(NewRepository { basis, .. })) = &mut self
+        {
+            *basis = record.map(Basis::Record);
+        }
+        self
+    }
+
     pub(crate) fn basis(&self) -> Option<Basis> {
         if let Self::Deploy { basis, .. }
         | Self::Rollback { basis, .. }
         | Self::Redeploy { basis, .. }
-        | Self::Restart { basis, .. } = self
+        | Self::Restart { basis, .. }
+        | Self::SetAcme { basis, .. }
+        | Self::SetMaintenance { basis, .. }
+        | Self::Access(Access::UpdateUser { basis, .. })
+        | Self::Addresses(AddressCommand::Add { basis, .. })
+        | Self::Repositories(RepositoryCommand::Connect(NewRepository { basis, .. })) = self
         {
             *basis
         } else {
@@ -55,10 +79,30 @@ impl Command {
         match self.basis() {
             None => false,
             Some(Basis::Revision(revision)) => revision != state.revision,
+            Some(Basis::Record(seen)) => Some(seen) != self.record_fingerprint(state),
             Some(basis @ Basis::Releases { .. }) => {
                 basis != Basis::of(state, self.released_environment(state))
             }
         }
+    }
+
+    fn record_fingerprint(&self, state: &ClusterState) -> Option<u64> {
+        let json = if let Self::SetAcme { .. } = self {
+            serde_json::to_string(&state.tls.acme)
+        } else if let Self::SetMaintenance { project, environment, .. } = self {
+            serde_json::to_string(&state.environment(project, environment).map(|e| &e.maintenance))
+        } else if let Self::Access(Access::UpdateUser { user, .. }) = self {
+            serde_json::to_string(&state.people.by_id.get(user).map(|user| &user.grant))
+        } else if let Self::Addresses(AddressCommand::Add { address, .. }) = self {
+            serde_json::to_string(&state.addresses.get(address).map(|address| &address.method))
+        } else if let Self::Repositories(RepositoryCommand::Connect(new)) = self {
+            // Each connection has a different ciphertext.
+            let repository = state.project(&new.project).and_then(|p| state.repositories.get(&p.id));
+            serde_json::to_string(&repository.map(|repository| &repository.secret))
+        } else {
+            return None;
+        };
+        json.ok().map(|json| Repository::fingerprint(&json))
     }
 
     fn released_environment<'a>(&self, state: &'a ClusterState) -> Option<&'a Environment> {

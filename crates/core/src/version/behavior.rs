@@ -341,6 +341,9 @@ questions! {
         /// A request for a release carries the [basis](crate::command::Basis) of its checks. The release records
         /// its origin, and the order of its commit.
         checks_releases,
+        /// A change of settings carries the [basis](crate::command::Basis) with which it was merged. The ACME
+        /// account is kept until the directory or the external account binding changes.
+        merges_records,
         /// A redeployment is never taken for the repetition of an unfinished one.
         always_redeploys,
         /// Every rollback [keeps](crate::rollout::kept) who may enter, where the data is, the domains and rotated

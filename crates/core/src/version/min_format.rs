@@ -47,7 +47,7 @@ fn for_contents(command: &Command) -> u16 {
         Command::SetSettings(change) => {
             newest(change.set.0.keys().chain(&change.unset).map(|setting| setting.log_format()))
         }
-        Command::SetAcme { acme: Some(acme) } => max_required_format([
+        Command::SetAcme { acme: Some(acme), .. } => max_required_format([
             (acme.dns.is_some(), PREVIEWS_FORMAT),
             (acme.external_account.is_some() || acme.profile.is_some(), LIFECYCLE_FORMAT),
         ]),

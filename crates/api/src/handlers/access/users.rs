@@ -185,7 +185,7 @@ pub(crate) async fn update_user(
         if reset { Some(generate_code(context, &caller, ttl_ms, DEFAULT_CODE_TTL)?) } else { None };
     let (secret, code) = new_code.unzip();
     let ttl_ms = code.as_ref().map_or(0, |code| code.ttl);
-    let command = Command::Access(Access::UpdateUser { user, grant, disabled, code });
+    let command = Command::Access(Access::UpdateUser { user, grant, disabled, code, basis: None });
     let no_change = context.propose_change(&caller, command).await?;
     let code = secret.map(|code| code.reveal()).unwrap_or_default();
     Ok(PersonCode { name, code, ttl_ms, no_change })

@@ -54,7 +54,7 @@ pub(crate) async fn add(
     if has_interface && !matches!(method, AddressMethod::Virtual { .. }) {
         return Err(Status::invalid_argument("an interface can only be set for a virtual address"));
     }
-    propose_change(context, &caller, AddressCommand::Add { address, method }).await
+    propose_change(context, &caller, AddressCommand::Add { address, method, basis: None }).await
 }
 
 pub(crate) async fn remove(

@@ -198,7 +198,10 @@ pub(crate) async fn set_maintenance(
         retry_after: settings.retry_after_s,
     });
     let no_change = context
-        .propose_change(&caller, Command::SetMaintenance { project, environment, on: new_maintenance })
+        .propose_change(
+            &caller,
+            Command::SetMaintenance { project, environment, on: new_maintenance, basis: None },
+        )
         .await?;
     Ok(SetMaintenanceResponse { no_change })
 }

@@ -116,6 +116,7 @@ pub(crate) async fn connect(
         app_id: non_empty(app_id),
         root_cert: non_empty(root),
         allow_private,
+        basis: None,
     };
     context.propose(&caller, Command::Repositories(RepositoryCommand::Connect(repository))).await?;
     Ok(ConnectRepositoryResponse {

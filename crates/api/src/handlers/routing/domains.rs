@@ -219,7 +219,7 @@ pub(crate) async fn set_acme(
     limits::check_text_length("the address", &email)?;
     limits::check_max_len("the root certificate", &root, MAX_PEM_BYTES)?;
     if directory.is_empty() {
-        return propose_change(context, &caller, Command::SetAcme { acme: None }).await;
+        return propose_change(context, &caller, Command::SetAcme { acme: None, basis: None }).await;
     }
     if !terms_agreed {
         return Err(Status::invalid_argument(
@@ -242,7 +242,7 @@ pub(crate) async fn set_acme(
     let (root_cert, profile) = (non_empty(root), non_empty(profile));
     let dns = dns.map(|dns| providers::parse_acme_dns(context, dns)).transpose()?;
     let acme = Acme { directory, contact, root_cert, account: None, external_account, profile, dns };
-    propose_change(context, &caller, Command::SetAcme { acme: Some(acme) }).await
+    propose_change(context, &caller, Command::SetAcme { acme: Some(acme), basis: None }).await
 }
 
 /// Validates and encrypts the credentials of an ACME external account binding.

@@ -223,7 +223,7 @@ impl World {
             profile: None,
             dns: None,
         };
-        self.write(Command::SetAcme { acme: Some(acme) });
+        self.write(Command::SetAcme { acme: Some(acme), basis: None });
         if let Some(certificate) = issued {
             self.write(Command::Certify(AcmeUpdate::Issued(certificate)));
         }
@@ -408,6 +408,7 @@ impl World {
             app_id: None,
             root_cert: None,
             allow_private: false,
+            basis: None,
         })));
         self.write(Command::Repositories(first_result));
     }

@@ -208,6 +208,7 @@ impl World {
         self.write(Command::Addresses(AddressCommand::Add {
             address: name.into(),
             method: AddressMethod::Balancer,
+            basis: None,
         }));
         // Put a loopback address directly into the state, so that the probe of `temps doctor` stays on this
         // machine. The command would reject it.

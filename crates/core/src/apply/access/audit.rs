@@ -195,8 +195,8 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         Command::TestChannel { name } => cluster_action("notification test", name.clone()),
         Command::SetClusterDomain { name } => cluster_action("cluster domain set", name.clone()),
         Command::ForgetClusterDomain { name } => cluster_action("cluster domain forget", name.clone()),
-        Command::SetAcme { acme: None } => cluster_action("acme off", String::new()),
-        Command::SetAcme { acme: Some(acme) } => cluster_action("acme set", url_host(&acme.directory)),
+        Command::SetAcme { acme: None, .. } => cluster_action("acme off", String::new()),
+        Command::SetAcme { acme: Some(acme), .. } => cluster_action("acme set", url_host(&acme.directory)),
         Command::CreateProject { name } => project_action("project create", name, name.clone()),
         Command::Deploy { project, environment, no_rollback, .. } => {
             let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
@@ -287,7 +287,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             let object = format!("{}: {}", target_label(project, environment), changes.join(", "));
             project_action("settings set", project, object)
         }
-        Command::SetMaintenance { project, environment, on } => {
+        Command::SetMaintenance { project, environment, on, .. } => {
             let operation = if on.is_some() { "maintenance on" } else { "maintenance off" };
             project_action(operation, project, target_label(project, environment))
         }
@@ -408,7 +408,7 @@ fn describe_access(state: &ClusterState, access: &Access) -> Option<AuditAction>
             cluster_action("token revoke", name)
         }
         Access::AddUser { name, grant, .. } => cluster_action("person add", describe_grant(name, grant)),
-        Access::UpdateUser { user: id, grant, disabled, code } => {
+        Access::UpdateUser { user: id, grant, disabled, code, .. } => {
             let mut changes: Vec<String> = grant.iter().map(Grant::to_string).collect();
             changes.extend(
                 disabled.map(|is_disabled| if is_disabled { "disabled" } else { "enabled" }.to_owned()),

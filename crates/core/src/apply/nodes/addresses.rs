@@ -18,7 +18,7 @@ const MAX_REASON_CHARS: usize = 300;
 impl ApplyContext<'_> {
     pub(in crate::apply) fn apply_addresses(&mut self, change: &AddressCommand) -> ApplyResult {
         match change {
-            AddressCommand::Add { address, method } => self.add_address(address, method),
+            AddressCommand::Add { address, method, .. } => self.add_address(address, method),
             AddressCommand::Remove { address } => {
                 self.state.addresses.remove(address).ok_or_else(|| unknown_address(address))?;
                 done()

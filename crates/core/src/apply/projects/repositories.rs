@@ -124,6 +124,7 @@ impl ApplyContext<'_> {
             app_id,
             root_cert,
             allow_private,
+            ..
         } = request.clone();
         if url.len() > MAX_URL_LEN || directory.len() > MAX_URL_LEN || url.contains(char::is_control) {
             return Err(invalid("the repository URL is too long"));

@@ -137,9 +137,14 @@ impl ApplyContext<'_> {
                 }
             }
             let previous_acme = self.state.tls.acme.as_ref();
-            let reusable_config =
-                previous_acme.filter(|b| b.directory == acme.directory && b.contact == acme.contact);
-            let reusable_config = reusable_config.filter(|_| acme.external_account.is_none());
+            let reusable_config = previous_acme.filter(|previous| {
+                let is_same_account = if self.format.merges_records() {
+                    acme.external_account.is_none() || acme.external_account == previous.external_account
+                } else {
+                    acme.external_account.is_none() && acme.contact == previous.contact
+                };
+                is_same_account && previous.directory == acme.directory
+            });
             acme.account = reusable_config.and_then(|previous| previous.account.clone());
         }
         if self.state.tls.acme == acme {

@@ -37,17 +37,23 @@ pub(super) fn redeem_code(code: &str, name: Option<&str>) -> Command {
 }
 
 fn set_disabled(user: UserId, disabled: bool) -> Command {
-    Command::Access(Access::UpdateUser { user, grant: None, disabled: Some(disabled), code: None })
+    Command::Access(Access::UpdateUser {
+        user,
+        grant: None,
+        disabled: Some(disabled),
+        code: None,
+        basis: None,
+    })
 }
 
 fn demote(user: UserId) -> Command {
     let grant = Some(Role::Viewer.into());
-    Command::Access(Access::UpdateUser { user, grant, disabled: None, code: None })
+    Command::Access(Access::UpdateUser { user, grant, disabled: None, code: None, basis: None })
 }
 
 pub(super) fn reset_password(user: UserId) -> Command {
     let code = Some(code("another code"));
-    Command::Access(Access::UpdateUser { user, grant: None, disabled: None, code })
+    Command::Access(Access::UpdateUser { user, grant: None, disabled: None, code, basis: None })
 }
 
 pub(super) fn revoke_token(token: u64) -> Command {

@@ -140,6 +140,7 @@ fn records_secret_names_but_not_values() {
             external_account: None,
             profile: None,
         }),
+        basis: None,
     };
     cluster.write_ok(acme_command("https://user:CANARY@ca.example:14000/dir/CANARY?CANARY"));
     assert!(
@@ -148,7 +149,7 @@ fn records_secret_names_but_not_values() {
         cluster.newest_audit_line()
     );
     cluster.write_err(acme_command("CANARY\x1b[2J"));
-    cluster.write_ok(Command::SetAcme { acme: None });
+    cluster.write_ok(Command::SetAcme { acme: None, basis: None });
     let dump = format!("{:?}", &cluster.audit_entries()[..cluster.audit_entries().len() - 2]);
     assert!(!dump.contains("CANARY"), "{dump}");
     assert!(!format!("{:?}", cluster.audit_entries()).contains('\x1b'));

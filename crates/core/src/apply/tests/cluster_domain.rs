@@ -30,7 +30,7 @@ fn with_shop_at_old_domain() -> Cluster {
 fn with_wildcard() -> Cluster {
     let mut cluster = with_shop_at_old_domain();
     let dns = AcmeDns { provider: "rfc2136".to_owned(), zones: [].into(), secret: Redacted::default() };
-    cluster.write_ok(Command::SetAcme { acme: Some(Acme { dns: Some(dns), ..acme() }) });
+    cluster.write_ok(Command::SetAcme { acme: Some(Acme { dns: Some(dns), ..acme() }), basis: None });
     cluster.apply_acme_update(AcmeUpdate::Issued(certificate(&["*.old.test"], 9_000))).result().unwrap();
     cluster
 }
@@ -72,7 +72,7 @@ fn older_format_removes_the_wildcard_with_the_last_application() {
 fn orders_certificates_only_for_former_addresses_that_existed() {
     let mut cluster = with_shop_at_old_domain();
     cluster.write_ok(add_domain("blog", "blog.test"));
-    cluster.write_ok(Command::SetAcme { acme: Some(acme()) });
+    cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     cluster.write_ok(set("new.test"));
     cluster.succeed(deploy_to("blog", "production"));
     assert_eq!(cluster.due_orders(0), ["blog.new.test", "blog.test", "shop.new.test", "shop.old.test"]);

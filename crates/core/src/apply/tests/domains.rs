@@ -136,7 +136,7 @@ fn orders_certificates_for_eligible_domains() {
         cluster.write_ok(add_domain("shop", name));
     }
     assert!(cluster.due_orders(u64::MAX).is_empty(), "ACME is not configured yet");
-    cluster.write_ok(Command::SetAcme { acme: Some(acme()) });
+    cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     assert_eq!(cluster.due_orders(0), ["shop.example", "www.shop.example"]);
 
     // A failed order is retried at its retry time. Updates for unknown domains are rejected.
@@ -172,7 +172,7 @@ fn deployment_brings_the_failed_orders_of_its_names_forward() {
     cluster.succeed(deploy('a', with_domain("shop.example")));
     cluster.write_ok(add_domain("shop", "limited.example"));
     cluster.write_ok(add_domain("blog", "blog.example"));
-    cluster.write_ok(Command::SetAcme { acme: Some(acme()) });
+    cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     // The first deployment is identical to the running one, and the second has a new source.
     for digest in ['a', 'b'] {
         for (name, earliest_retry_at) in
@@ -194,7 +194,7 @@ fn deployment_brings_the_failed_orders_of_its_names_forward() {
 fn uploaded_certificate_takes_precedence_until_it_expires() {
     let mut cluster = Cluster::new();
     cluster.succeed(deploy('a', with_domain("www.shop.example")));
-    cluster.write_ok(Command::SetAcme { acme: Some(acme()) });
+    cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     cluster.write_ok(Command::PutCertificate(certificate(&["*.shop.example"], 50_000)));
     assert_eq!(cluster.certificate_of("www.shop.example"), Some(CertificateId(1)));
     assert_eq!(cluster.certificate_of("shop.example"), None);
@@ -254,7 +254,7 @@ fn removing_a_domain_removes_its_unused_certificate() {
 fn challenge_is_awaited_until_every_edge_serves_it() {
     let mut cluster = Cluster::new();
     cluster.succeed(deploy('a', with_domain("shop.example")));
-    cluster.write_ok(Command::SetAcme { acme: Some(acme()) });
+    cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     let challenge = |name: &str| AcmeUpdate::Challenge {
         name: name.to_owned(),
         token: "t".to_owned(),
@@ -286,20 +286,25 @@ fn acme_account_is_tied_to_its_directory() {
     assert!(
         cluster.write_err(store_account("https://ca.example/dir")).contains("ACME settings have changed")
     );
-    cluster.write_ok(Command::SetAcme { acme: Some(acme()) });
+    cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     cluster.write_ok(store_account("https://ca.example/dir"));
     assert!(
         cluster.write_err(store_account("https://other.example/dir")).contains("ACME settings have changed")
     );
-    assert!(matches!(cluster.write(Command::SetAcme { acme: Some(acme()) }).outcome, Outcome::NoChange(_)));
+    assert!(matches!(
+        cluster.write(Command::SetAcme { acme: Some(acme()), basis: None }).outcome,
+        Outcome::NoChange(_)
+    ));
     let account = |cluster: &Cluster| cluster.state.tls.acme.as_ref().and_then(|a| a.account.clone());
     assert!(account(&cluster).is_some());
     let other_server = Acme { directory: "https://other.example/dir".to_owned(), ..acme() };
-    cluster.write_ok(Command::SetAcme { acme: Some(other_server) });
+    cluster.write_ok(Command::SetAcme { acme: Some(other_server), basis: None });
     assert!(account(&cluster).is_none());
     let insecure_acme = Acme { directory: "http://ca.example/dir".to_owned(), ..acme() };
-    assert!(cluster.write_err(Command::SetAcme { acme: Some(insecure_acme) }).contains("https://"));
-    cluster.write_ok(Command::SetAcme { acme: None });
+    assert!(
+        cluster.write_err(Command::SetAcme { acme: Some(insecure_acme), basis: None }).contains("https://")
+    );
+    cluster.write_ok(Command::SetAcme { acme: None, basis: None });
     assert!(cluster.state.tls.acme.is_none());
 }
 
@@ -342,7 +347,7 @@ fn reports_failed_renewal_of_shared_wildcard() {
     cluster.succeed(deploy('a', spec()));
     let dns =
         AcmeDns { provider: "rfc2136".to_owned(), zones: [].into(), secret: Redacted("sealed".to_owned()) };
-    cluster.write_ok(Command::SetAcme { acme: Some(Acme { dns: Some(dns), ..acme() }) });
+    cluster.write_ok(Command::SetAcme { acme: Some(Acme { dns: Some(dns), ..acme() }), basis: None });
     let wildcard = certificate(&["*.apps.example"], 10 * 86_400_000);
     cluster.apply_acme_update(AcmeUpdate::Issued(wildcard)).result().unwrap();
     assert_eq!(expiring_certificates(&cluster.state, cluster.clock), []);

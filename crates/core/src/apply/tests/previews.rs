@@ -83,6 +83,7 @@ pub(super) fn connect_command() -> Command {
         app_id: None,
         root_cert: None,
         allow_private: false,
+        basis: None,
     }))
 }
 

@@ -13,7 +13,7 @@ const DNS_NAME: &str = "lb.example.com";
 const VIRTUAL_IP: AddressMethod = AddressMethod::Virtual { interface: None };
 
 fn add_address(address: &str, method: AddressMethod) -> Command {
-    Command::Addresses(AddressCommand::Add { address: address.to_owned(), method })
+    Command::Addresses(AddressCommand::Add { address: address.to_owned(), method, basis: None })
 }
 
 fn dns_method() -> AddressMethod {

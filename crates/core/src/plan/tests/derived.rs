@@ -67,7 +67,7 @@ fn addresses_follow_domains_and_certificates_without_a_restart() {
     let (mut updater, mut tasks) = (AssignmentUpdater::new(NodeId(1)), Assignment::default());
     updater.update(&mut tasks, &cluster.state);
     let acme: Acme = serde_json::from_str(r#"{"directory": "https://ca.example/dir"}"#).unwrap();
-    cluster.write(Command::SetAcme { acme: Some(acme) });
+    cluster.write(Command::SetAcme { acme: Some(acme), basis: None });
     updater.update(&mut tasks, &cluster.state);
     let task = &tasks.instances[&InstanceId(1)];
     assert_eq!(task.variables["D"].0, "https://shop.example https://shop.example,http://shop.localhost");

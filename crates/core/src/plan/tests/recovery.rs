@@ -175,7 +175,7 @@ fn applications_start_after_the_targets_of_their_links_unless_those_link_back() 
 fn rehearsal_takes_nothing_from_the_real_cluster() {
     let mut cluster = Cluster::with_database().protected();
     let (address, method) = ("192.0.2.10".to_owned(), AddressMethod::Virtual { interface: None });
-    cluster.write(Command::Addresses(AddressCommand::Add { address, method }));
+    cluster.write(Command::Addresses(AddressCommand::Add { address, method, basis: None }));
     cluster.recover_with(DataRecovery { is_rehearsal: true, ..DataRecovery::default() });
     let (state, later) = (&cluster.state, cluster.now + 2 * DAY);
     assert!(state.addresses.is_empty() && state.era.former_nodes.is_empty());

@@ -100,7 +100,7 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
 fn random_address_command(rng: &mut StdRng, node: NodeId) -> AddressCommand {
     let (address, epoch) = ("192.0.2.10".to_owned(), random_number(rng));
     match rng.random_range(0..5) {
-        0 => AddressCommand::Add { address, method: AddressMethod::Virtual { interface: None } },
+        0 => AddressCommand::Add { address, method: AddressMethod::Virtual { interface: None }, basis: None },
         1 => AddressCommand::Remove { address },
         2 => AddressCommand::Offer { address, node, offer: Ok(()) },
         3 => AddressCommand::Assign { address, epoch, nodes: [node].into() },
@@ -191,7 +191,13 @@ fn random_access_command(rng: &mut StdRng) -> Access {
     match rng.random_range(0..12) {
         0 => Access::RevokeToken { token: TokenId(random_number(rng)) },
         1 => Access::AddUser { name: format!("p{}", random_number(rng)), grant: grant(), code: code() },
-        2 => Access::UpdateUser { user, grant: Some(grant()), disabled: Some(false), code: Some(code()) },
+        2 => Access::UpdateUser {
+            user,
+            grant: Some(grant()),
+            disabled: Some(false),
+            code: Some(code()),
+            basis: None,
+        },
         3 => Access::RemoveUser { user },
         4 => Access::SetupCode(code()),
         5 => {
