@@ -1,4 +1,4 @@
-//! Code that only old log formats, old nodes and old environments need.
+//! Code that only old log formats and old nodes need.
 //!
 //! None of it may change or be removed, because every version of Temps must open the data of all earlier
 //! versions. Callers check the [`LogFormat`](crate::version::LogFormat) before they call this code.

@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use temps_core::legacy_defaults::Target as DefaultsTarget;
 use temps_core::model::{Origin, Source};
 use temps_project::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput};
 use temps_project::file::{self, FileError, ProjectFile};
@@ -10,11 +9,11 @@ use temps_project::push::PreviewPolicy;
 use temps_project::{Directory, context, frameworks};
 use temps_wire::client::Client;
 use temps_wire::codec;
-use temps_wire::proto::DeployRequest;
+use temps_wire::proto::{DeployRequest, GetDefaultsRequest};
 
 use crate::exit::Failure;
-use crate::legacy_defaults;
 use crate::screen::escape;
+use crate::versions;
 
 pub use temps_project::file::PRODUCTION;
 
@@ -34,13 +33,12 @@ pub struct DeployJob {
     pub accepted: Vec<String>,
     /// Whether to bypass cached layers and local copies of images.
     pub rebuild: bool,
-    /// Whether a generated image omits `temps.toml`, so that changing its settings does not require a rebuild.
-    pub(crate) omits_project_file: bool,
+    /// Whether the cluster can store the defaults against overload.
+    pub(crate) has_overload_defaults: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
-    /// Warnings about the application's unmet requirements and about its reliance on the defaults of version
-    /// 0.7. They are stored for later display, because nobody sees the output when Temps deploys from a
-    /// connected repository.
+    /// Warnings about the application's unmet requirements. They are stored for later display, because nobody
+    /// sees the output when Temps deploys from a connected repository.
     pub(crate) stored_warnings: Vec<String>,
     /// What packing left out because Git ignores it.
     pub(crate) git_ignored: temps_project::bundle::GitIgnored,
@@ -69,7 +67,7 @@ impl DeployJob {
             image: None,
             accepted: Vec::new(),
             rebuild: false,
-            omits_project_file: false,
+            has_overload_defaults: true,
             affinity_package: None,
             stored_warnings: Vec::new(),
             git_ignored: Default::default(),
@@ -94,19 +92,17 @@ impl DeployJob {
         Ok(self)
     }
 
-    /// Asks the cluster whether the environment uses the current default settings or those of an older
-    /// version, and applies them to the job. If `client` is `None`, applies the defaults of a new
-    /// environment.
+    /// Applies the defaults against overload, unless the cluster of `client` cannot store them yet.
     pub async fn apply_defaults(&mut self, client: Option<&Client>) -> Result<(), Failure> {
-        let is_preview = self.file.spec.preview.is_some();
-        let target = DefaultsTarget { project: &self.project, environment: &self.environment, is_preview };
-        let defaults = match client {
-            Some(client) => Some(legacy_defaults::fetch(client, target).await?),
-            None => None,
-        };
-        self.file.legacy_defaults = defaults.is_some_and(|defaults| defaults.legacy);
-        self.omits_project_file = defaults.is_none_or(|defaults| defaults.omits_project_file);
-        if defaults.is_none_or(|defaults| defaults.overload) {
+        if let Some(client) = client {
+            let request = GetDefaultsRequest {
+                project: self.project.clone(),
+                environment: self.environment.clone(),
+                preview: self.file.spec.preview.is_some(),
+            };
+            self.has_overload_defaults = versions::stores_overload_defaults(client, &request).await?;
+        }
+        if self.has_overload_defaults {
             self.file.apply_overload_defaults();
         }
         Ok(())
@@ -128,14 +124,12 @@ impl DeployJob {
             .help("to restart them, run `temps restart`"));
         }
         if let BuildPlan::Image { generated: Some(detected), .. } = &mut plan {
-            if self.omits_project_file {
-                // If `[build] context` is set, exclude `temps.toml` at any depth. This application's file is
-                // then in a subdirectory, and other applications in the context have their own files.
-                let directories = if self.file.build.context.is_some() { "**/" } else { "" };
-                detected.excludes.push(format!("{directories}{}", file::NAME));
-            }
+            // Leave `temps.toml` out of the image, so that a change of its settings needs no build. With
+            // `[build] context`, it is in a subdirectory, and other applications there have their own files.
+            let directories = if self.file.build.context.is_some() { "**/" } else { "" };
+            detected.excludes.push(format!("{directories}{}", file::NAME));
+            detected.concurrency = detected.concurrency.filter(|_| self.has_overload_defaults);
             frameworks::apply_detected_settings(detected, &mut self.file);
-            self.stored_warnings.extend(detected.legacy_warning.clone());
         }
         Ok(plan)
     }

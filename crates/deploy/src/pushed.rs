@@ -4,7 +4,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
-use temps_core::legacy_defaults::Target;
 use temps_core::model::{Commit, Origin, PREVIEW_ENVIRONMENT, Phase};
 use temps_project::Directory;
 use temps_project::push::DeployTarget;
@@ -16,7 +15,7 @@ use crate::job::{DeployJob, load_project_file};
 use crate::outcome::{WaitOptions, WaitUntil};
 use crate::review::AcceptBy;
 use crate::screen::{ConfirmMode, OutputOptions, Screen};
-use crate::{SubmitOptions, connection, follow, legacy_defaults, previews, submit, watch};
+use crate::{SubmitOptions, connection, follow, previews, submit, watch};
 
 /// Maximum time that a `git push` waits for its deployment to finish.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(60 * 60);
@@ -142,16 +141,6 @@ impl Deployer {
     /// Fails if the cluster is unreachable.
     pub async fn preview_name(&self, project: &str, branch: &str) -> Result<String, Failure> {
         previews::name_for_branch(&self.client, project, branch).await
-    }
-
-    /// Returns whether the environment keeps the defaults of version 0.7.
-    ///
-    /// # Errors
-    /// Fails if the cluster is unreachable.
-    pub async fn has_legacy_defaults(&self, project: &str, target: &DeployTarget) -> Result<bool, Failure> {
-        let target =
-            Target { project, environment: &target.environment, is_preview: target.preview.is_some() };
-        Ok(legacy_defaults::fetch(&self.client, target).await?.legacy)
     }
 
     /// Removes the preview of a deleted ref, if it has one.

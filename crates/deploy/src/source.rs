@@ -92,7 +92,7 @@ pub async fn pack(
 /// If a Dockerfile was generated, prints a summary of the detected project and any warnings.
 fn report_generated_dockerfile(screen: &mut Screen, job: &DeployJob, build_plan: &BuildPlan) {
     let BuildPlan::Image {
-        generated: Some(DetectedProject { summary, notes, legacy_warning, health_path, concurrency, .. }),
+        generated: Some(DetectedProject { summary, notes, health_path, concurrency, .. }),
         ..
     } = build_plan
     else {
@@ -112,7 +112,7 @@ fn report_generated_dockerfile(screen: &mut Screen, job: &DeployJob, build_plan:
             "Each instance gets {count} requests at a time; to change that, set `concurrency` of its process"
         ));
     }
-    for note in notes.iter().chain(legacy_warning) {
+    for note in notes {
         screen.warn(&escape(note));
     }
 }

@@ -5,8 +5,8 @@
 
 use temps_core::model::{Source, Spec};
 use temps_core::version::{self, first_supporting, major_minor, supported_by};
-use temps_wire::client::Client;
-use temps_wire::proto::Node;
+use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::proto::{GetDefaultsRequest, Node};
 
 use crate::connection::fetch_nodes;
 use crate::exit::{Code, Failure};
@@ -52,6 +52,25 @@ pub(crate) async fn require_for_release(
     spec.routes.public.take_if(|is_public| *is_public);
     let feature = version::newest_feature(source, &spec);
     require(screen, client, feature.format, feature.name).await
+}
+
+/// Returns whether the cluster can store the defaults against overload. In a log format before 21, they would be
+/// refused, or would switch the format and so rule out a downgrade.
+pub(crate) async fn stores_overload_defaults(
+    client: &Client,
+    request: &GetDefaultsRequest,
+) -> Result<bool, Failure> {
+    match client.send(request, Api::get_defaults).await {
+        Ok(response) => Ok(response.overload),
+        Err(
+            error @ (ClientError::Unreachable { .. }
+            | ClientError::NoQuorum { .. }
+            | ClientError::Unauthenticated { .. }),
+        ) => Err(error.into()),
+        // Nodes before 0.16 lack this call. After any other error, such as a missing permission, the caller's next
+        // request fails for the same reason, with a more precise message.
+        Err(_) => Ok(false),
+    }
 }
 
 /// Returns an error message that lists the nodes that are too old for `feature`, which requires log format

@@ -143,7 +143,7 @@ impl Hook {
             ));
             return Ok(DeployOutcome::Skipped { reason });
         }
-        let tree = self.fetch_complete_tree(&target, &rules).await?.unwrap_or(tree);
+        let tree = self.fetch_complete_tree(&rules).await?.unwrap_or(tree);
         let ticket = self.ticket.take().map_or_else(|| queue::join(&self.request.queue_dir), Ok)?;
         ticket.wait()?;
         for warning in tree.missing_content_warnings().into_iter().filter(|_| tree.commit == commit.hash) {

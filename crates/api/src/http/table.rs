@@ -95,7 +95,7 @@ table! {
     patch "/projects/{project}/environments/{environment}/secrets" set_secrets body SetSecretsRequest => SecretsChanged, "projects", "Set and remove secrets for the next release";
     get "/projects/{project}/environments/{environment}/settings" get_settings query GetSettingsRequest => GetSettingsResponse, "projects", "List settings, the source of each value, and what a redeploy would change";
     patch "/projects/{project}/environments/{environment}/settings" set_settings body SetSettingsRequest => SetSettingsResponse, "projects", "Set and unset settings for the next deployment";
-    get "/projects/{project}/environments/{environment}/defaults" get_defaults query GetDefaultsRequest => GetDefaultsResponse, "projects", "Show whether an environment keeps the defaults of version 0.7";
+    get "/projects/{project}/environments/{environment}/defaults" get_defaults query GetDefaultsRequest => GetDefaultsResponse, "projects", "Show which defaults a client should apply to a deployment";
     put "/projects/{project}/environments/{environment}/maintenance" set_maintenance body SetMaintenanceRequest => SetMaintenanceResponse, "projects", "Turn maintenance mode on or off";
     get "/projects/{project}/environments/{environment}/assets" list_assets query ListAssetsRequest => ListAssetsResponse, "projects", "List the asset archives of recent releases";
     post "/projects/{project}/environments/{environment}/assets/purge" purge_assets body PurgeAssetsRequest => PurgeAssetsResponse, "projects", "Delete the asset archive of one release or of all releases";

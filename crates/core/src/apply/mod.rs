@@ -55,7 +55,7 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     let draft = access::audit::draft_entry(state, entry);
     let actor = parse_actor(&entry.actor).0;
     let (format, previous_format) = (LogFormat(entry.version), state.format());
-    crate::legacy_defaults::mark_existing(state, format);
+    crate::legacy::defaults::mark_existing(state, format);
     if format.is_stored_in_state() {
         state.version = state.version.max(entry.version);
     }

@@ -56,16 +56,16 @@ pub struct Project {
     pub preview_password_epoch: u32,
     #[serde(default, skip_serializing_if = "PushedRefs::is_empty")]
     pub pushed_refs: Arc<PushedRefs>,
-    /// Whether the project's previews keep the [defaults of version 0.7](crate::legacy_defaults).
+    /// Whether the project's previews kept the defaults of version 0.7. Only log formats up to 22 read this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,
-    /// The log format in which the project was created. It determines which newer defaults apply. `None`
-    /// before format 21.
+    /// The log format in which the project was created. `None` before format 21. Only log formats up
+    /// to 22 read this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_in_format: Option<u16>,
 }
 
-/// Selects the defaults of version 0.7 that still apply to a project or an environment.
+/// Selects the defaults of version 0.7 that log formats up to 22 apply to a project or an environment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LegacyDefaults {
@@ -167,11 +167,11 @@ pub struct Environment {
     /// The jobs of the live release, and those of releases that a rollback could restore.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, Job>,
-    /// Whether the environment keeps the [defaults of version 0.7](crate::legacy_defaults).
+    /// Whether the environment kept the defaults of version 0.7. Only log formats up to 22 read this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,
-    /// The log format in which the environment was created. It determines which newer defaults apply. `None`
-    /// before format 21.
+    /// The log format in which the environment was created. `None` before format 21. Only log formats up
+    /// to 22 read this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created_in_format: Option<u16>,
 }

@@ -2,13 +2,13 @@
 
 use super::{Advice, List, Owner, Problem, ProblemKind as Kind, ProblemSeverity, basic_auth, days, values};
 use crate::apply::MAX_CLOCK_SKEW;
+use crate::container_data;
 use crate::model::{DAY, Environment, Job, Millis, RunOutcome, Source, WaitSubject};
 use crate::nodes::drain::display_name;
 use crate::nodes::outage;
 use crate::rollout::caveats;
 use crate::waits::{self, Wait};
 use crate::workload::Workload;
-use crate::{container_data, legacy_defaults};
 
 /// Age at which an image gets a warning, because it probably lacks security updates.
 const OLD_IMAGE_AGE: Millis = 90 * DAY;
@@ -182,7 +182,6 @@ fn add_advice(list: &mut List<'_>, environment: &Environment) {
             container_data::warnings::of_environment(state, environment),
             "temps volumes list",
         ),
-        (Kind::OldDefaults, legacy_defaults::warnings(state, environment), "temps status"),
         (Kind::DeploymentCaveat, caveats::warnings(state, environment), "temps logs"),
         (Kind::UnusableLogin, Vec::from_iter(login), "temps secrets list"),
     ] {

@@ -98,8 +98,8 @@ questions! {
     }
 
     ISOLATION_FORMAT {
-        /// Only versions after 0.7 write this format, so the [old defaults](crate::legacy_defaults) no longer
-        /// apply to every environment.
+        /// Only versions after 0.7 write this format, so the defaults of 0.7 no longer apply to every
+        /// environment.
         is_newer_than_0_7,
         /// The state hash excludes the human-readable messages that `apply` writes, so their wording may
         /// change.
@@ -190,8 +190,8 @@ questions! {
         is_newer_than_0_15,
         /// Projects and environments record the format in which they were created.
         records_creation_format,
-        /// New environments get the defaults for [overload](crate::legacy_defaults::has_overload_defaults).
-        has_overload_defaults,
+        /// A release can store the settings against overload, such as `buffer_uploads` and `concurrency`.
+        has_overload_settings,
         /// `apply` enforces the limits on an environment's instance count and on the total size of its
         /// settings.
         limits_growth,
@@ -272,8 +272,8 @@ questions! {
     }
 
     FORMAT_0_17 {
-        /// New environments get the [defaults of version 0.17](crate::legacy_defaults::has_0_17_defaults).
-        has_0_17_defaults,
+        /// A deployment to a new environment reuses the image of an unchanged source.
+        reuses_images,
         /// Credentials expire by wall-clock time as well as by the cluster clock, which stops while there is
         /// no leader.
         has_wall_clock_expiry,
@@ -346,6 +346,8 @@ questions! {
         merges_records,
         /// A redeployment is never taken for the repetition of an unfinished one.
         always_redeploys,
+        /// A deployment gets the same defaults in every environment, whichever version created that environment.
+        has_uniform_defaults,
         /// Every rollback [keeps](crate::rollout::kept) who may enter, where the data is, the domains and rotated
         /// secrets.
         rolls_back_only_code,

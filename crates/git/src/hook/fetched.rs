@@ -9,7 +9,7 @@ use temps_core::pushed_refs::{TAG_PREFIX, pull_number};
 use temps_deploy::{Failure, escape};
 use temps_project::file::{ProjectFile, PushRules};
 use temps_project::git;
-use temps_project::push::{CommitOrigin, DeployTarget, SKIP_MARKER, resolve_target};
+use temps_project::push::{CommitOrigin, SKIP_MARKER, resolve_target};
 
 use super::branches::{self, Branch};
 use super::tree::Tree;
@@ -66,11 +66,7 @@ impl Hook {
 
     /// Returns the fetched commit's tree, including its submodules and Git LFS files. Returns `None` if the
     /// commit was pushed rather than fetched, or if it is to be deployed without those files.
-    pub(super) async fn fetch_complete_tree(
-        &mut self,
-        target: &DeployTarget,
-        rules: &PushRules,
-    ) -> Result<Option<Tree>, Failure> {
+    pub(super) async fn fetch_complete_tree(&mut self, rules: &PushRules) -> Result<Option<Tree>, Failure> {
         let Some(fetched) = &self.request.fetched_commit else { return Ok(None) };
         // Leave the queue, so that pushes do not wait for the downloads.
         self.ticket = None;
@@ -83,18 +79,7 @@ impl Hook {
         if is_retryable(&failure) && !fetched.keeps_failing {
             return Err(failure);
         }
-        match rules.allow_missing_files {
-            Some(true) => Ok(None),
-            None if self.deployer.has_legacy_defaults(&self.request.project, target).await? => {
-                self.reported_warnings.push(format!(
-                    "The commit was deployed without submodules and Git LFS files, as in temps 0.7. In [push], set \
-                     `allow_missing_files = true` to accept that, or `false` to refuse such commits. Cause: {}",
-                    failure.message
-                ));
-                Ok(None)
-            }
-            Some(false) | None => Err(failure),
-        }
+        if rules.allow_missing_files == Some(true) { Ok(None) } else { Err(failure) }
     }
 
     fn default_project_file(&self, fetched: &FetchedCommit) -> Result<ProjectFile, Failure> {

@@ -237,7 +237,7 @@ impl Runtime<'_> {
             out.line("COPY --from=build /out/bin /usr/local/bin");
         }
         let has_own_command = start != self.start || self.input.web_command().is_some();
-        if let Some(name) = self.port_variable.filter(|_| has_own_command && self.input.has_new_defaults()) {
+        if let Some(name) = self.port_variable.filter(|_| has_own_command) {
             out.export_port_as(&[name]);
         }
         let has_arguments = start.contains(' ') || self.input.has_commands();

@@ -25,12 +25,6 @@ impl<'a> DetectInput<'a> {
         self.file.spec.processes.values().all(|process| !process.command.trim().is_empty())
     }
 
-    /// Returns whether to run the project's own start command even if it starts a development server. This
-    /// applies only to environments that have the defaults of version 0.7.
-    pub(super) fn keeps_dev_server(self) -> bool {
-        self.file.legacy_defaults && !self.has_commands() && self.steps().output.is_none()
-    }
-
     /// Returns the commands in `temps.toml` that will run in the image.
     pub(super) fn commands(self) -> impl Iterator<Item = &'a str> {
         let spec = &self.file.spec;
@@ -55,28 +49,10 @@ impl<'a> DetectInput<'a> {
         Some(process.command.trim()).filter(|command| !command.is_empty())
     }
 
-    /// Returns whether the environment was created with version 0.16 or later. Detection features that could change
-    /// how a working application behaves are off in older environments.
-    pub(super) fn has_new_defaults(self) -> bool {
-        self.file.overload_defaults
-    }
-
-    /// Returns the part of a version range to evaluate. Environments created before Temps 0.16 use only the
-    /// last `||` alternative, so that the tool version they already run does not change.
-    pub(super) fn effective_range(self, range: &str) -> &str {
-        range.rsplit_once("||").filter(|_| !self.has_new_defaults()).map_or(range, |(_, last)| last.trim())
-    }
-
-    /// Returns the HTTP process's command, so that detection can adapt the generated image to it. Returns
-    /// `None` for environments created before Temps 0.16, whose images must not change.
-    pub(super) fn supported_web_command(self) -> Option<&'a str> {
-        self.web_command().filter(|_| self.has_new_defaults())
-    }
-
     /// Returns whether Temps may choose the health check. `temps.toml` must leave it unconfigured, and the
-    /// HTTP process must run either the image's command or [`Self::supported_web_command`].
+    /// HTTP process must run either the image's command or [`Self::web_command`].
     pub(super) fn has_default_health_check(self) -> bool {
-        (self.served_by_image_command().is_some() || self.supported_web_command().is_some())
+        (self.served_by_image_command().is_some() || self.web_command().is_some())
             && !self.file.sets_health_path
             && self.file.spec.health.expect == Health::default().expect
     }

@@ -78,7 +78,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     if output == Output::Quarkus {
         out.line(format!("COPY --from=build {APPLICATION_DIR} ./"));
     }
-    if input.web_command().or(web_command).is_some() && input.has_new_defaults() {
+    if input.web_command().or(web_command).is_some() {
         out.export_port_as(&PORT_VARIABLES);
     }
     out.line("USER app").expose_port();

@@ -92,8 +92,6 @@ pub struct DetectedProject {
     pub excludes: Vec<String>,
     /// Warnings for the user.
     pub notes: Vec<String>,
-    /// An extra warning if the image depends on the defaults of version 0.7.
-    pub legacy_warning: Option<String>,
 }
 
 /// What the module of a language produces.
@@ -132,7 +130,7 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
     };
     let Recipe { summary, dockerfile, excludes } = detect_project(input, &mut report)?;
     let excludes = DOTENV_FILES.map(str::to_owned).into_iter().chain(excludes).collect();
-    let Report { mut decisions, mut notes, legacy_warning, health_path, concurrency } = report;
+    let Report { mut decisions, mut notes, health_path, concurrency } = report;
     let health_path = health_path.filter(|_| input.has_default_health_check()).map(|(path, reason)| {
         decisions.push(Decision { subject: "health check", value: path.clone(), reason });
         path
@@ -149,7 +147,6 @@ pub(crate) fn detect(input: DetectInput<'_>) -> Result<DetectedProject, ProjectE
         concurrency,
         excludes,
         notes,
-        legacy_warning,
     })
 }
 
@@ -183,8 +180,7 @@ fn detect_language(input: DetectInput<'_>, report: &mut Report) -> Result<Langua
         report.decide("builder", Language::Node.name(), "`member` in [build]");
         return Ok(Language::Node);
     }
-    let keeps_server = input.keeps_dev_server() && node::has_dev_server(tree);
-    if !input.has_commands() && !keeps_server && site::is_generated_site(tree) {
+    if !input.has_commands() && site::is_generated_site(tree) {
         return Ok(Language::Static);
     }
     let is_present = |(_, name): &(Language, &str)| tree.has_file(name);

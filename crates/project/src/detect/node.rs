@@ -35,7 +35,7 @@ pub(super) fn detect(input: DetectInput<'_>, report: &mut Report) -> Result<Reci
     }
     let root = Package::read(input.tree, "")?;
     let manager = PackageManager::detect(&root, report);
-    let version = runtime::choose_version(input, &root, &manager, report);
+    let version = runtime::choose_version(&root, &manager, report);
     let workspace = Workspace::read(&root);
     let (app, launch) = workspace.choose_application(&manager, input, report)?;
     launch.report(app, input, report);
@@ -58,9 +58,4 @@ pub(super) fn package_names(tree: &Tree) -> Vec<String> {
     Package::read(tree, "")
         .map(|package| package.dependencies().map(str::to_owned).collect())
         .unwrap_or_default()
-}
-
-/// Returns whether the root package's start command runs a development server.
-pub(super) fn has_dev_server(tree: &Tree) -> bool {
-    tree.has_file("package.json") && Package::read(tree, "").is_ok_and(|root| launch::has_dev_server(&root))
 }

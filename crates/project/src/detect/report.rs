@@ -16,7 +16,6 @@ pub struct Decision {
 pub(super) struct Report {
     pub(super) decisions: Vec<Decision>,
     pub(super) notes: Vec<String>,
-    pub(super) legacy_warning: Option<String>,
     /// A proposed health check path, and the reason for it.
     pub(super) health_path: Option<(String, String)>,
     pub(super) concurrency: Option<u32>,
@@ -34,15 +33,6 @@ impl Report {
 
     pub(super) fn warn(&mut self, note: impl Into<String>) {
         self.notes.push(note.into());
-    }
-
-    /// Warns that `command` starts a development server, which only the defaults of version 0.7 allow.
-    pub(super) fn keep_dev_server(&mut self, command: &str) {
-        self.legacy_warning = Some(format!(
-            "The application runs on a development server, as in temps 0.7. Change its start command to a \
-             production server, or keep it with `command = {}` in [processes.web].",
-            toml::Value::from(command)
-        ));
     }
 
     /// Proposes a health check path, for an application that is known not to respond to `/` with a page.

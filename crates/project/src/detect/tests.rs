@@ -168,7 +168,7 @@ fn malicious_files_cause_no_panic_or_injection() {
 }
 
 #[test]
-fn legacy_defaults_keep_a_development_server() {
+fn development_server_runs_only_as_a_configured_command() {
     let hugo =
         [("package.json", r#"{"scripts":{"start":"hugo server"}}"#), ("hugo.toml", ""), ("content/a.md", "")];
     let vite = r#"{"scripts":{"start":"vite preview","build":"vite build"},"dependencies":{"vite":"6"}}"#;
@@ -184,20 +184,12 @@ fn legacy_defaults_keep_a_development_server() {
         (&[("index.php", ""), ("Procfile", "web: php -S 0.0.0.0:$PORT")], "php -S 0.0.0.0:$PORT"),
     ] {
         let tree = Tree::from_files(files);
-        let detect_with = |text: &str, legacy_defaults| {
-            let file = file::ProjectFile { legacy_defaults, ..file::parse(text, "production").unwrap() };
-            detect(DetectInput { tree: &tree, file: &file })
-        };
+        let detect_with =
+            |text: &str| detect(DetectInput { tree: &tree, file: &file::parse(text, "production").unwrap() });
         let runs_command = |project: &DetectedProject| {
             project.decisions.iter().any(|decision| decision.subject == "start" && decision.value == command)
         };
-        assert!(!detect_with("", false).is_ok_and(|project| runs_command(&project)), "{command}");
-        let project = detect_with("", true).unwrap();
-        assert!(runs_command(&project), "{project:?}");
-
-        let setting = format!("command = \"{command}\"");
-        assert!(project.legacy_warning.unwrap().contains(&setting), "{command}");
-        let explicit = detect_with(&format!("[processes.web]\n{setting}"), true).unwrap();
-        assert_eq!((explicit.language, explicit.legacy_warning), (project.language, None));
+        assert!(!detect_with("").is_ok_and(|project| runs_command(&project)), "{command}");
+        assert!(detect_with(&format!("[processes.web]\ncommand = \"{command}\"")).is_ok(), "{command}");
     }
 }

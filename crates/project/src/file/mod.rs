@@ -90,19 +90,14 @@ pub struct ProjectFile {
     pub sets_affinity: bool,
     /// Whether the file explicitly sets `[health] path`.
     pub sets_health_path: bool,
-    /// Whether the environment has the [defaults of version 0.7](temps_core::legacy_defaults). The cluster
-    /// decides this, not the file.
-    pub legacy_defaults: bool,
     /// Whether the file explicitly sets `[deploy] overlap_drains`.
     pub sets_overlap_drains: bool,
-    /// Whether the defaults for environments created with version 0.16 or later have been applied.
-    pub overload_defaults: bool,
 }
 
 impl ProjectFile {
-    /// Applies the defaults of environments that were created with version 0.16 or later.
+    /// Applies the defaults against overload. They are a step of their own, because a log format before 21 cannot
+    /// store them.
     pub fn apply_overload_defaults(&mut self) {
-        self.overload_defaults = true;
         self.spec.deploy.overlap_drains |= !self.sets_overlap_drains;
         for process in self.spec.processes.values_mut().filter(|process| process.http) {
             process.requests.buffer_uploads.get_or_insert(true);

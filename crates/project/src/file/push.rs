@@ -25,7 +25,7 @@ pub struct PushRules {
     /// If not empty, a push deploys only if it changes a file that these patterns match; see [`PathFilter`].
     pub paths: Vec<String>,
     /// Whether to deploy a connected repository's commit even if its submodules or Git LFS files cannot be
-    /// fetched. Defaults to true only with [`temps_core::legacy_defaults`].
+    /// fetched.
     pub allow_missing_files: Option<bool>,
     /// Whether `branches` holds the default mapping because `temps.toml` lists no branches.
     pub uses_default_branches: bool,

@@ -99,8 +99,6 @@ pub(super) fn resolve(
             sets_affinity,
             sets_health_path: sets(Setting::HealthPath),
             sets_overlap_drains: sets(Setting::OverlapDrains),
-            overload_defaults: false,
-            legacy_defaults: false,
         })
     } else {
         Err(problems.0)

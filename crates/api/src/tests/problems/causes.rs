@@ -10,9 +10,9 @@ use temps_core::command::{
 use temps_core::databases;
 use temps_core::model::{
     Acme, Certificate, CertificateId, CertificateOrigin, CopyId, CronSchedule, DAY, DISK_FULL, DatabaseLink,
-    DatabasePart, ErrorLines, FailingTask, Forge, Instance, JobSpec, LegacyDefaults, Memory, Millis, NodeId,
-    Order, PartReport, ProcessSpec, Ratio, Redacted, Repository, RepositoryStatus, Role, UnsavedData,
-    UnsavedKind, WalArchiveStatus,
+    DatabasePart, ErrorLines, FailingTask, Forge, Instance, JobSpec, Memory, Millis, NodeId, Order,
+    PartReport, ProcessSpec, Ratio, Redacted, Repository, RepositoryStatus, Role, UnsavedData, UnsavedKind,
+    WalArchiveStatus,
 };
 use temps_core::problems::{Freshness, ProblemKind as Kind};
 use temps_ledger::wall_clock;
@@ -113,12 +113,7 @@ impl World {
                     report: DataReport::Unsaved { instance: id, places },
                 }));
             }
-            Kind::OldDefaults => {
-                self.state.environments.get_mut(&SHOP).unwrap().legacy_defaults =
-                    Some(LegacyDefaults::Routes);
-                self.deploy_with_login("anna:password", None);
-            }
-            Kind::UnusableLogin => self.deploy_with_login("anna:password\n", Some(false)),
+            Kind::UnusableLogin => self.deploy_with_login("anna:password\n"),
             Kind::DeploymentCaveat => self.deploy_failing_worker(),
             Kind::OldImage => {
                 self.age = 90 * DAY + MINUTE;
@@ -253,11 +248,10 @@ impl World {
         self.starts_instances = true;
     }
 
-    fn deploy_with_login(&mut self, login: &str, pass_authorization: Option<bool>) {
+    fn deploy_with_login(&mut self, login: &str) {
         self.set_variable("LOGIN", login);
         self.deploy("production", |spec| {
             spec.routes.options.basic_auth = Some("LOGIN".into());
-            spec.routes.options.pass_authorization = pass_authorization;
         });
     }
 

@@ -11,7 +11,7 @@ use temps_wire::client::Api;
 use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
 
 use super::env;
-use crate::commands::{Console, legacy_defaults, versions};
+use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
@@ -97,8 +97,11 @@ pub(in crate::commands) async fn run(
                 true => read_file_secret(console, name, file.as_deref()).await?,
                 false => read_variable_secret(console, name, file.as_deref())?,
             };
+            // Empty input usually means that the command that was piped into `temps` has failed.
             if secret.value.is_empty() && !allow_empty {
-                check_empty_value(console, &target).await?;
+                return Err(Failure::usage("the value is empty, so the secret was not changed").help(
+                    "pass the value on stdin or with --file; if it should be empty, add --allow-empty",
+                ));
             }
             update(console, &target, SetSecretsRequest { set: vec![secret], ..Default::default() }, &summary)
                 .await
@@ -112,22 +115,6 @@ pub(in crate::commands) async fn run(
         SecretsCommand::Withdraw { names, target } => withdraw_secrets(console, &target, names).await,
         SecretsCommand::Retire { names, target } => retire_secrets(console, &target, names).await,
     }
-}
-
-/// Rejects an empty secret value, because empty input usually means that the command piped into `temps` has
-/// failed, and it would overwrite the old value. If the environment still uses the defaults of Temps 0.7,
-/// accepts the value with a warning instead.
-async fn check_empty_value(console: &mut Console, target: &Target) -> Result<(), Failure> {
-    let (project, environment) = (&console.project(target)?, &console.environment(target)?);
-    let target = temps_core::legacy_defaults::Target { project, environment, is_preview: false };
-    if !legacy_defaults::fetch(&console.client()?, target).await?.legacy {
-        return Err(Failure::usage("the value is empty, so the secret was not changed")
-            .help("pass the value on stdin or with --file; if it should be empty, add --allow-empty"));
-    }
-    console.screen.warn(
-        "the value is empty, and replaces any earlier one, as in temps 0.7. If it should be empty, add --allow-empty",
-    );
-    Ok(())
 }
 
 fn read_variable_secret(

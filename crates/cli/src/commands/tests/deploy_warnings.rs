@@ -184,16 +184,11 @@ async fn accepts_temps_toml_with_windows_encodings() {
 }
 
 #[tokio::test]
-async fn legacy_defaults_deploy_a_development_server_with_a_warning() {
+async fn refuses_a_development_server() {
     let user = user_with_runtime("docker").await;
     user.write_file("package.json", r#"{ "scripts": { "start": "live-server site" } }"#);
     for line in ["deploy my-app -y", "deploy my-app --dry-run"] {
-        for (legacy_defaults, code, text) in
-            [(false, 2, "not fit for production"), (true, 0, "`command = \"live-server site\"`")]
-        {
-            user.cluster().legacy_defaults = legacy_defaults;
-            let output = user.run(line).await;
-            assert!(output.code == code && output.stderr.contains(text), "{output:?}");
-        }
+        let output = user.run(line).await;
+        assert!(output.code == 2 && output.stderr.contains("not fit for production"), "{output:?}");
     }
 }

@@ -73,7 +73,6 @@ pub fn recover(state: &mut ClusterState, recovery: &Recovery) {
         former_nodes,
     };
     let previous_format = state.format();
-    crate::legacy_defaults::mark_existing(state, LogFormat(LOG_FORMAT));
     state.version = LOG_FORMAT;
     state.index += RECOVERY_INDEX_GAP;
     state.revision += 1;

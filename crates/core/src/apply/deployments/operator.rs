@@ -9,7 +9,7 @@ use crate::apply::projects::secrets;
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{Outcome, Rejection, Resource};
 use crate::derived::{self, Site};
-use crate::legacy_defaults::{self, Target};
+use crate::legacy::defaults::{self, Target};
 use crate::model::{
     Commit, Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus,
     EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, ReleaseVerdict, Settings, Source,
@@ -129,11 +129,10 @@ impl ApplyContext<'_> {
         let layers = self.config_layers(project, environment, spec);
         let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
         let target = Target { project, environment, is_preview: spec.preview.is_some() };
-        if self.format.has_route_defaults() && legacy_defaults::mark_of(self.state, target).is_none() {
+        if defaults::fills_route_defaults(self.state, self.format, target) {
             spec.routes.options.fill_defaults();
         }
-        let reuses_images =
-            self.format.has_0_17_defaults() && legacy_defaults::has_0_17_defaults(self.state, target);
+        let reuses_images = defaults::reuses_images(self.state, self.format, target);
         validate::source(source, &spec)?;
         self.check_hosts(project, environment, &spec)?;
 

@@ -1,13 +1,11 @@
 //! Tests for the defaults of `[routes]` keys that depend on the log format.
 
-use super::previews::deploy_preview;
 use super::{Cluster, deploy, spec};
 use crate::apply::{Recovery, apply, recover};
-use crate::command::{Action, Command, Entry, Resource};
-use crate::legacy_defaults::{self, Target};
+use crate::command::{Action, Command, Entry, LOG_FORMAT, Resource};
 use crate::model::{NodeId, Phase, Protocol, Redacted, Spec};
 use crate::routing::table_builder::routes;
-use crate::version::{COMPACT_FORMAT, DATABASES_FORMAT, ISOLATION_FORMAT};
+use crate::version::{COMPACT_FORMAT, DATABASES_FORMAT, FORMAT_0_17};
 
 fn protected_spec(login: &str) -> Spec {
     let mut spec = spec();
@@ -47,10 +45,6 @@ fn cluster_of_0_7() -> Cluster {
     cluster
 }
 
-fn warnings(cluster: &Cluster) -> Vec<String> {
-    legacy_defaults::warnings(&cluster.state, cluster.state.environment("shop", "production").unwrap())
-}
-
 #[test]
 fn http1_process_gets_content_length_unless_it_turns_buffering_off() {
     for (protocol, buffer_uploads, expected) in [
@@ -72,65 +66,30 @@ fn http1_process_gets_content_length_unless_it_turns_buffering_off() {
     }
 }
 
-#[test]
-fn legacy_warnings_name_the_format_switch_and_the_coming_change() {
-    let before = cluster_of_0_7();
-    let (mut upgraded, mut via_0_15) = (before.clone(), before.clone());
-    write_in_format(&mut via_0_15, DATABASES_FORMAT, Command::Upgrade);
-    upgraded.write_ok(Command::Upgrade);
-    assert!(warnings(&before)[0].ends_with("rules out a downgrade."));
-    assert!(warnings(&upgraded)[0].ends_with("or `false` to remove it."));
-    assert!(warnings(&via_0_15)[0].ends_with("the next deployment changes this behaviour."));
+/// Deploys in the given log format, and returns the options that the release has stored.
+fn stored_options(cluster: &mut Cluster, format: u16, digest: char) -> (Option<bool>, Option<bool>) {
+    write_in_format(cluster, format, deploy(digest, protected_spec("ann:secret")));
+    let options = &cluster.state.releases.values().last().unwrap().spec.routes.options;
+    (options.pass_authorization, options.rewrite_redirects)
 }
 
 #[test]
-fn legacy_defaults_last_until_the_keys_are_set() {
-    let (mut cluster, mut spec) = (cluster_of_0_7(), protected_spec("ann:secret"));
-    // This deployment also raises the log format.
-    cluster.succeed(deploy('b', spec.clone()));
-    assert_eq!((edge_options(&cluster), warnings(&cluster).len()), ((false, false), 2));
-
-    spec.routes.options.pass_authorization = Some(false);
-    spec.routes.options.rewrite_redirects = Some(true);
-    cluster.succeed(deploy('b', spec));
-    assert_eq!((edge_options(&cluster), warnings(&cluster).len()), ((true, true), 0));
-}
-
-#[test]
-fn legacy_defaults_cover_old_environments_and_previews_of_old_projects() {
-    let before = cluster_of_0_7();
-    let (mut upgraded, mut recovered, mut via_0_15) = (before.clone(), before.clone(), before.clone());
-    recover(&mut recovered.state, &Recovery::default());
-    write_in_format(&mut via_0_15, DATABASES_FORMAT, Command::Upgrade);
-    for cluster in [&mut upgraded, &mut recovered, &mut via_0_15] {
-        cluster.write_ok(Command::CreateProject { name: "blog".to_owned() });
-        cluster.write_ok(deploy_preview("search", None));
-    }
-    for (project, environment, is_preview, expected) in [
-        ("shop", "production", false, true),
-        ("shop", "staging", false, false),
-        ("shop", "preview", false, true),
-        ("shop", "search", false, true),
-        ("shop", "pr-1", true, true),
-        ("blog", "production", false, false),
-        ("blog", "pr-1", true, false),
-    ] {
-        let target = Target { project, environment, is_preview };
-        let actual = [&before, &upgraded, &recovered, &via_0_15]
-            .map(|cluster| legacy_defaults::apply_to(&cluster.state, target));
-        assert_eq!(actual, [true, expected, expected, false], "{target:?}");
-    }
-}
-
-#[test]
-fn legacy_defaults_cover_only_routes_once_0_15_has_run() {
+fn old_environment_replays_with_its_defaults_until_format_23() {
     let mut cluster = cluster_of_0_7();
-    write_in_format(&mut cluster, ISOLATION_FORMAT, Command::Upgrade);
-    let target = Target { project: "shop", environment: "production", is_preview: false };
-    assert!(!legacy_defaults::apply_to(&cluster.state, target));
-    cluster.succeed(deploy('b', protected_spec("ann:secret")));
-    assert!(!legacy_defaults::apply_to(&cluster.state, target));
-    assert_eq!(edge_options(&cluster), (false, false));
+    assert_eq!(stored_options(&mut cluster, FORMAT_0_17, 'b'), (None, None));
+    assert_eq!(stored_options(&mut cluster, LOG_FORMAT, 'c'), (Some(false), Some(true)));
+}
+
+#[test]
+fn old_environment_gets_the_defaults_with_its_next_deployment() {
+    let (mut upgraded, mut recovered) = (cluster_of_0_7(), cluster_of_0_7());
+    write_in_format(&mut upgraded, FORMAT_0_17, Command::Upgrade);
+    upgraded.write_ok(Command::Upgrade);
+    recover(&mut recovered.state, &Recovery::default());
+    assert_eq!(edge_options(&upgraded), (false, false));
+    upgraded.succeed(deploy('a', protected_spec("ann:secret")));
+    assert_eq!(edge_options(&upgraded), (true, true));
+    assert_eq!(stored_options(&mut recovered, LOG_FORMAT, 'b'), (Some(false), Some(true)));
 }
 
 #[test]

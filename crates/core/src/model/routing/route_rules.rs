@@ -60,9 +60,8 @@ pub struct RouteOptions {
 }
 
 impl RouteOptions {
-    /// Fills in the defaults for a new release. Releases with [`crate::legacy_defaults`] skip this step and
-    /// keep `None`, which selects the old behaviour. This way, an upgrade does not change a running
-    /// application.
+    /// Fills in the defaults for a new release. A release from an old log format may have `None`, which keeps
+    /// the behaviour that it was deployed with, so that an upgrade does not change a running application.
     pub(crate) fn fill_defaults(&mut self) {
         if self.basic_auth.is_some() {
             self.pass_authorization.get_or_insert(false);

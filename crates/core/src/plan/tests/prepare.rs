@@ -90,7 +90,7 @@ fn deployment_builds_only_if_an_input_of_the_image_has_changed() {
         ("a removed image", true, |cluster, _, _| {
             cluster.observe(N1, Observation::Artifact { digest: image('1').digest, stored: false });
         }),
-        ("an older environment", true, |cluster, _, _| {
+        ("an older environment", false, |cluster, _, _| {
             cluster.state.environments.update_where(|_| true, |e| e.created_in_format = Some(FORMAT_0_16));
         }),
     ];

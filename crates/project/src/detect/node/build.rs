@@ -34,15 +34,14 @@ impl Plan<'_> {
             // Set placeholders for the variables that Prisma's configuration requires, because an install
             // hook often runs `prisma generate`.
             let packages = self.workspace.members.iter().chain([self.root]);
-            let hooked =
-                packages.filter(|_| configured.is_none() && inputs.is_none() && input.has_new_defaults());
+            let hooked = packages.filter(|_| configured.is_none() && inputs.is_none());
             let variables = placeholders(hooked.flat_map(prisma_variables));
             self.manager.add_install(out, self.root, &format!("{variables}{command}"));
         }
         if inputs.is_some() {
             out.line("COPY . .");
         }
-        let packages = self.packages(input);
+        let packages = self.packages();
         let env_files =
             BTreeSet::from_iter(packages.iter().copied().chain([self.root]).flat_map(missing_env_files));
         if !env_files.is_empty() {
@@ -61,9 +60,7 @@ impl Plan<'_> {
             report.decide("generate", package.in_directory("prisma generate"), "package @prisma/client");
             out.step(package.in_directory(&(variables + &self.run_program("prisma generate"))));
         }
-        if let Some(name) =
-            catalog_script(self.app).filter(|_| input.has_new_defaults() && input.steps().command.is_none())
-        {
+        if let Some(name) = catalog_script(self.app).filter(|_| input.steps().command.is_none()) {
             let command = self.app.in_directory(&format!("{} run {name}", self.manager.name()));
             report.decide("generate", &command, "Lingui's message catalogs");
             out.step(command);
@@ -99,7 +96,7 @@ impl Plan<'_> {
                 (self.app, self.run_program(&default?), "the framework's default".to_owned())
             }
             None => {
-                let builds = self.dependency_builds(input);
+                let builds = self.dependency_builds();
                 return (!builds.is_empty())
                     .then(|| (builds.join(" && "), "the members that it depends on".to_owned()));
             }
@@ -108,15 +105,14 @@ impl Plan<'_> {
         let variables = row.map(|row| row.build_variables).filter(|text| !text.is_empty());
         let words: Vec<&str> =
             variables.into_iter().chain(legacy_openssl).chain([command.as_str()]).collect();
-        let mut commands =
-            if package.directory.is_empty() { Vec::new() } else { self.dependency_builds(input) };
+        let mut commands = if package.directory.is_empty() { Vec::new() } else { self.dependency_builds() };
         commands.push(package.in_directory(&words.join(" ")));
         Some((commands.join(" && "), reason))
     }
 
     /// Returns the commands that build the workspace members that the application depends on.
-    fn dependency_builds(&self, input: DetectInput<'_>) -> Vec<String> {
-        let mut packages = self.packages(input);
+    fn dependency_builds(&self) -> Vec<String> {
+        let mut packages = self.packages();
         packages
             .retain(|package| package.directory != self.app.directory && package.script("build").is_some());
         let build = format!("{} run build", self.manager.name());
@@ -128,7 +124,7 @@ impl Plan<'_> {
     }
 
     fn starts_framework_server(&self, input: DetectInput<'_>) -> bool {
-        let mut lines = self.launch.command().into_iter().chain(input.supported_web_command());
+        let mut lines = self.launch.command().into_iter().chain(input.web_command());
         self.launch.row().is_some_and(|row| lines.any(|line| row.is_started_by(line)))
     }
 

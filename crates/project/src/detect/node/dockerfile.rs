@@ -74,9 +74,8 @@ impl Plan<'_> {
         if let Some(next_inputs) = next_inputs {
             next_inputs.add_runtime_env(&mut out);
         }
-        let port = start
-            .or(input.supported_web_command())
-            .map_or(PORT, |line| runtime::listen_port(self.app, line, report));
+        let port =
+            start.or(input.web_command()).map_or(PORT, |line| runtime::listen_port(self.app, line, report));
         out.line(format!("USER {}", self.manager.image(self.version).1)).line(format!("EXPOSE {port}"));
         let is_elsewhere = self.working_package(input).directory != self.app.directory;
         let in_member =
@@ -90,12 +89,8 @@ impl Plan<'_> {
     }
 
     /// Returns the packages that make up the application, in the order in which they are built.
-    pub(super) fn packages(&self, input: DetectInput<'_>) -> Vec<&Package> {
-        if input.steps().member.is_some() || input.has_new_defaults() {
-            self.workspace.build_order(self.app)
-        } else {
-            vec![self.app]
-        }
+    pub(super) fn packages(&self) -> Vec<&Package> {
+        self.workspace.build_order(self.app)
     }
 
     /// Returns the package in whose directory the commands from `temps.toml` run. This is the served
@@ -171,14 +166,9 @@ impl Plan<'_> {
 
     fn add_runtime_stage(&self, out: &mut DockerfileWriter, commands: &str, input: DetectInput<'_>) {
         let (image, user) = self.manager.image(self.version);
-        let mut packages = self.packages(input);
+        let mut packages = self.packages();
         // Include all members if the application is the workspace root, which may start any member.
-        packages.extend(
-            self.workspace
-                .members
-                .iter()
-                .filter(|_| self.app.directory.is_empty() && input.has_new_defaults()),
-        );
+        packages.extend(self.workspace.members.iter().filter(|_| self.app.directory.is_empty()));
         let has = |name| self.app.has_runtime_package(name);
         // Count `prisma` even as a dev dependency, because migrations run it in production.
         let is_used = |name| {
@@ -197,13 +187,7 @@ impl Plan<'_> {
         variables.extend(self.manager.variables(self.root));
         variables.extend(is_used("puppeteer").then_some(("PUPPETEER_EXECUTABLE_PATH", "/usr/bin/chromium")));
         variables.extend(has("playwright").then_some(PLAYWRIGHT_BROWSERS));
-        variables.extend(
-            AUTH_JS_PACKAGES
-                .into_iter()
-                .any(is_used)
-                .then_some(("AUTH_TRUST_HOST", "true"))
-                .filter(|_| input.has_new_defaults()),
-        );
+        variables.extend(AUTH_JS_PACKAGES.into_iter().any(is_used).then_some(("AUTH_TRUST_HOST", "true")));
         variables.extend(self.uses_turborepo().then_some(TURBO_PASSES_VARIABLES));
         // Disable pnpm 11's dependency check before each script. The image has no pnpm store, so the check
         // would reinstall the packages.

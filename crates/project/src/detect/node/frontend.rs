@@ -30,12 +30,10 @@ impl Frontend {
             return Ok(None);
         }
         let package = Package::read(input.tree, directory)?;
-        let workspace = Package::read(input.tree, "")
-            .ok()
-            .filter(|root| input.has_new_defaults() && root.lists_member(directory));
+        let workspace = Package::read(input.tree, "").ok().filter(|root| root.lists_member(directory));
         let installed = workspace.as_ref().unwrap_or(&package);
         let manager = PackageManager::detect(installed, report);
-        let version = runtime::choose_version(input, installed, &manager, report);
+        let version = runtime::choose_version(installed, &manager, report);
         Ok(Some(Self { package, workspace, manager, version }))
     }
 

@@ -32,8 +32,6 @@ pub(super) struct Launch {
     pub(super) is_framework_default: bool,
     /// The project's own start command, if it is not fit for production.
     skipped_command: Option<String>,
-    /// Whether `start` is a development server.
-    keeps_dev_server: bool,
 }
 
 pub(super) enum Start {
@@ -64,24 +62,18 @@ pub(super) fn resolve(
             || scripts::starts_dev_server(package, line)
     };
     let own_commands = own_commands(package, manager);
-    // Allow a development server only for the root package. Development servers are allowed only for
-    // compatibility with Temps 0.7, and that version never started workspace members.
-    let keeps_dev_server =
-        input.keeps_dev_server() && package.directory.is_empty() && has_dev_server(package);
-    let is_skipped = |line: &str| !keeps_dev_server && is_unusable(line);
-    let skipped_command = own_commands.first().map(|(line, _)| line.clone()).filter(|line| is_skipped(line));
+    let skipped_command = own_commands.first().map(|(line, _)| line.clone()).filter(|line| is_unusable(line));
     let launch = |framework: Option<(&'static Framework, String)>, start, reason: &str| Launch {
         framework: framework.filter(|(row, _)| !matches!(row.output, Output::Unsupported(_))),
         start,
         reason: reason.to_owned(),
         is_framework_default: false,
         skipped_command: skipped_command.clone(),
-        keeps_dev_server,
     };
     if let Some(directory) = &input.steps().output {
         return Ok(Some(launch(framework, Start::Site(directory.clone()), "[build] in temps.toml")));
     }
-    if let Some((line, source)) = own_commands.iter().find(|(line, _)| !is_skipped(line)) {
+    if let Some((line, source)) = own_commands.iter().find(|(line, _)| !is_unusable(line)) {
         // A template's start script may serve a static build, for example with `serve out`.
         let framework =
             server_framework.filter(|(row, _)| !is_static_variant(row, framework.as_ref())).or(framework);
@@ -121,11 +113,6 @@ pub(super) fn resolve(
         }
     };
     Ok(Some(Launch { is_framework_default: true, ..launch(framework, start, "the framework's default") }))
-}
-
-/// Returns whether the Procfile, or else the `start` script, runs a development server.
-pub(super) fn has_dev_server(package: &Package) -> bool {
-    scripts::starts_dev_server(package, procfile::web_command(&package.tree).unwrap_or("npm start"))
 }
 
 /// Returns whether `first` is the static variant of the server framework `row`.
@@ -222,11 +209,6 @@ impl Launch {
             Start::Command(line) => report.decide("start", line, reason),
             Start::Site(directory) => report.decide("start", format!("nginx serves {directory}"), reason),
             Start::None => {}
-        }
-        if let Start::Command(line) = &self.start
-            && self.keeps_dev_server
-        {
-            report.keep_dev_server(line);
         }
         let is_request = |line: &str| ["curl ", "wget "].iter().any(|program| line.starts_with(program));
         if matches!(self.start, Start::Site(_)) && !input.commands().all(is_request) {

@@ -3,7 +3,6 @@
 use super::manager::PackageManager;
 use super::package::Package;
 use super::scripts;
-use crate::detect::DetectInput;
 use crate::detect::range::{NODE_LINES, npm_tag};
 use crate::detect::sign::Manifest;
 use crate::detect::version::{self, parse_exact_version};
@@ -49,12 +48,7 @@ pub(in crate::detect) const LEGACY_OPENSSL: &str =
     "NODE_OPTIONS=\"$NODE_OPTIONS $(node --help | grep -o -m 1 -e --openssl-legacy-provider)\"";
 
 /// Returns the image tag of Node, or of Bun if that runs the project.
-pub(super) fn choose_version(
-    input: DetectInput<'_>,
-    package: &Package,
-    manager: &PackageManager,
-    report: &mut Report,
-) -> String {
+pub(super) fn choose_version(package: &Package, manager: &PackageManager, report: &mut Report) -> String {
     if manager.is_bun() {
         let declared = version::declared(&package.tree, &[".bun-version"], &["bun"]);
         let declared = declared.filter(|(text, _)| text != "latest");
@@ -70,7 +64,7 @@ pub(super) fn choose_version(
         "*" | "lts" | "node" | "stable" | "latest" => Some(default.to_owned()),
         name => match LTS_NAMES.iter().find(|(lts, _)| *lts == name) {
             Some((_, version)) => Some((*version).to_owned()),
-            None => npm_tag(&input.effective_range(name).replace(',', " "), default, NODE_LINES),
+            None => npm_tag(&name.replace(',', " "), default, NODE_LINES),
         },
     };
     let in_file = version::declared(&package.tree, &[".node-version", ".nvmrc"], &["node", "nodejs"]);

@@ -59,8 +59,7 @@ impl<'a> Workspace<'a> {
         let is_product = |(member, launch): &Application<'_>| {
             member.directory.starts_with("apps/") && launch.command().is_some()
         };
-        let documents_member =
-            is_manual && input.has_new_defaults() && self.applications(manager, input).iter().any(is_product);
+        let documents_member = is_manual && self.applications(manager, input).iter().any(is_product);
         // Do not serve the workspace root just because it depends on a framework. Often only a member uses
         // that framework.
         let has_only_members = self.root.is_workspace() && (documents_member || !self.root.has_sources());
@@ -73,7 +72,7 @@ impl<'a> Workspace<'a> {
                 }
                 Start::Site(_) => None,
             };
-            let command = command.filter(|_| has_only_members && input.has_new_defaults());
+            let command = command.filter(|_| has_only_members);
             let Some(app) = command.and_then(|line| self.started_by(line, manager, input)) else {
                 return Ok((self.root, launch));
             };

@@ -55,8 +55,7 @@ pub(super) fn resolve<'a>(
         ))
         .help("name the document root; or, for a static site, set the `command` in [build] that writes it"));
     }
-    let entry =
-        procfile::web_command(tree).map(|line| read_web_entry(line, input, report)).unwrap_or_default();
+    let entry = procfile::web_command(tree).map(|line| read_web_entry(line, report)).unwrap_or_default();
     if input.web_command().is_some_and(|line| line.contains("heroku-php-")) {
         report.warn("`command` in temps.toml starts Heroku's server, which is not in the image; remove it, and Apache serves the project");
     }
@@ -100,7 +99,7 @@ fn has_index(tree: &Tree, directory: &str) -> bool {
 }
 
 /// Replaces Heroku's servers and development servers with Apache, and keeps the commands before them.
-fn read_web_entry<'a>(line: &'a str, input: DetectInput<'_>, report: &mut Report) -> WebEntry<'a> {
+fn read_web_entry<'a>(line: &'a str, report: &mut Report) -> WebEntry<'a> {
     let (before, last) = line.split_at(line.rfind(['&', ';']).map_or(0, |index| index + 1));
     let words: Vec<&str> = last.split_whitespace().map(|word| word.trim_matches(['"', '\''])).collect();
     let value_of = |option| words.windows(2).find(|pair| pair[0] == option).map(|pair| pair[1]);
@@ -132,10 +131,6 @@ fn read_web_entry<'a>(line: &'a str, input: DetectInput<'_>, report: &mut Report
         }
         return WebEntry { command: Some(line.to_owned()), ..WebEntry::default() };
     };
-    if input.keeps_dev_server() && !line.contains("heroku-php-") {
-        report.keep_dev_server(line);
-        return WebEntry { command: Some(line.to_owned()), ..WebEntry::default() };
-    }
     let root = root
         .map(|root| root.trim_start_matches("./").trim_matches('/'))
         .map(|root| if root == "." { "" } else { root });

@@ -24,7 +24,7 @@ pub(super) fn choose_version(
         .map(|(owner, _, constraint)| (owner, constraint))
         .collect();
     let objector = |tag: &str| constraints.iter().find(|(_, constraint)| !allows(constraint, tag));
-    let preferred = preferred_version(composer, input);
+    let preferred = preferred_version(composer);
     let tag = preferred.as_ref().map_or(DEFAULT_VERSION, |(tag, _)| tag);
     let keep_preferred = |report| {
         Ok(version::choose(
@@ -52,7 +52,7 @@ pub(super) fn choose_version(
 }
 
 /// Returns the version that the project asks for, and where.
-fn preferred_version<'a>(composer: &'a Composer<'_>, input: DetectInput<'_>) -> Option<(String, &'a str)> {
+fn preferred_version<'a>(composer: &'a Composer<'_>) -> Option<(String, &'a str)> {
     let to_line = |text: &str| {
         parse_exact_version(text).map(|version| truncate(version, 2)).filter(|line| line.contains('.'))
     };
@@ -61,9 +61,7 @@ fn preferred_version<'a>(composer: &'a Composer<'_>, input: DetectInput<'_>) -> 
     // An old `config.platform` usually names the oldest version that the project supports.
     let platform = || composer.platform("php").and_then(to_line).filter(|line| !is_older(line, "8.1"));
     let required = || {
-        let constraint = input.effective_range(composer.json["require"]["php"].as_str()?);
-        // Treat `^` as `>=` in environments created before Temps 0.16, so that they keep their PHP version.
-        let constraint = &constraint.replace('^', if input.has_new_defaults() { "^" } else { ">=" });
+        let constraint = composer.json["require"]["php"].as_str()?;
         pick(constraint, DEFAULT_VERSION, &RELEASE_LINES, |tag| allows(constraint, tag))
     };
     in_file

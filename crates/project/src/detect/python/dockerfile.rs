@@ -145,7 +145,7 @@ fn add_command_support(out: &mut DockerfileWriter, project: &Project<'_>, start:
             "[ \"$1\" = run ] || { echo \"$0 supports only run\" >&2; exit 2; }; shift; exec \"$@\"",
         );
     }
-    if is_run_by("uv") && input.has_new_defaults() {
+    if is_run_by("uv") {
         out.env(&[("UV_PROJECT_ENVIRONMENT", "/opt/venv"), ("UV_NO_SYNC", "1")]);
     }
 }

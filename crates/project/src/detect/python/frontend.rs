@@ -30,8 +30,7 @@ pub(super) fn find_frontend(
                 .help("add a package.json, which may contain just `{}`")
         });
     }
-    if input.has_new_defaults()
-        && input.steps().command.is_none()
+    if input.steps().command.is_none()
         && let Some(directory) = find_unbuilt_package(project)
     {
         return Frontend::detect(input, directory, report);

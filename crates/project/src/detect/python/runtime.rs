@@ -100,7 +100,6 @@ pub(super) fn choose_version(project: &Project<'_>, report: &mut Report) -> Stri
     let paths = ["project.requires-python", "tool.poetry.dependencies.python"];
     let range = paths.iter().find_map(|path| lookup(&project.pyproject, path)?.as_str());
     let tag = range.map(|range| {
-        let range = project.input.effective_range(range);
         // Prefer 3.11 for `~=3.11`. The range allows any later 3.x, but authors usually mean 3.11.x.
         let intended = range.strip_prefix("~=").and_then(|rest| rest.split(',').next()).map(str::trim);
         let default = intended.filter(|line| PYTHON_LINES.contains(line)).unwrap_or(&preferred);

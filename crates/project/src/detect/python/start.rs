@@ -46,8 +46,7 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
     let found = if start.django.is_some() { None } else { find_framework(project, report) };
     let has_commands = project.input.has_commands();
     let procfile_line = procfile::web_command(project.tree);
-    let own_command =
-        project.input.web_command().or(procfile_line).filter(|_| project.input.has_new_defaults());
+    let own_command = project.input.web_command().or(procfile_line);
     if let Some(django) = start.django {
         start.import_directory = django.directory;
         django.support_command(project, own_command.unwrap_or_default(), &mut start);
@@ -67,13 +66,7 @@ pub(super) fn choose<'a>(project: &Project<'a>, report: &mut Report) -> Result<S
                     .sum::<usize>(),
         )
     });
-    if let Some(line) =
-        procfile_line.filter(|_| development_server.is_some() && project.input.keeps_dev_server())
-    {
-        report.keep_dev_server(line);
-        report.decide("start", line, "Procfile");
-        start.command = Some(line.to_owned());
-    } else if let Some(line) = procfile_line.filter(|_| development_server.is_none()) {
+    if let Some(line) = procfile_line.filter(|_| development_server.is_none()) {
         let words: Vec<&str> = line.split(' ').filter(|word| *word != "--reload").collect();
         let command = words.join(" ");
         let reason =
@@ -201,9 +194,7 @@ pub(super) fn server_command(project: &Project<'_>, is_asgi: bool, directory: &s
         true if !directory.is_empty() => ("python -m uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
         true => ("uvicorn --host 0.0.0.0 --port $PORT", "--app-dir"),
         // Add the thread options only if they would not override the project's own Gunicorn settings.
-        false if project.input.has_new_defaults() && !configures_gunicorn => {
-            (THREADED_GUNICORN, "--pythonpath")
-        }
+        false if !configures_gunicorn => (THREADED_GUNICORN, "--pythonpath"),
         false => ("gunicorn --bind 0.0.0.0:$PORT", "--pythonpath"),
     };
     if directory.is_empty() {

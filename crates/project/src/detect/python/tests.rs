@@ -158,7 +158,7 @@ fn refuses_what_cannot_work() {
 }
 
 #[test]
-fn generated_gunicorn_gets_threads_and_a_limit_in_new_environments() {
+fn generated_gunicorn_gets_threads_and_a_limit() {
     for (extra_file, limit) in [
         (("README", ""), Some(16)),
         (("temps.toml", "[processes.web]\nconcurrency = 1"), Some(1)),
@@ -167,21 +167,19 @@ fn generated_gunicorn_gets_threads_and_a_limit_in_new_environments() {
     ] {
         let files = [("requirements.txt", "flask"), FLASK, extra_file];
         let tree = Tree::from_files(&files);
-        let mut file = crate::file::parse(tree.text("temps.toml"), "production").unwrap();
-        file.apply_overload_defaults();
+        let file = crate::file::parse(tree.text("temps.toml"), "production").unwrap();
         let detected = detect(DetectInput { tree: &tree, file: &file }).unwrap();
         assert_eq!(
             (detected.concurrency, detected.dockerfile.contains("--threads 8")),
             (limit, limit.is_some())
         );
-        assert_eq!(detect_from_files(&files).concurrency, None, "an older environment");
     }
 }
 
 #[test]
-fn an_older_environment_keeps_the_last_alternative_of_a_range() {
+fn picks_the_newest_alternative_of_a_range() {
     let manifest = "[tool.poetry.dependencies]\npython = '~3.11 || ~3.10'\nflask = '*'";
-    assert!(detect_from_files(&[FLASK, ("pyproject.toml", manifest)]).summary.ends_with("Python 3.10"));
+    assert!(detect_from_files(&[FLASK, ("pyproject.toml", manifest)]).summary.ends_with("Python 3.11"));
 }
 
 #[test]

@@ -27,9 +27,7 @@ pub(super) fn resolve(
     input: DetectInput<'_>,
     report: &mut Report,
 ) -> Result<Launch, ProjectError> {
-    if let Some(line) = procfile_command(input).filter(|line| is_dev_server(line)) {
-        report.keep_dev_server(line);
-    } else if procfile::web_command(input.tree) != procfile_command(input) {
+    if procfile::web_command(input.tree) != procfile_command(input) {
         report.warn("the Procfile's `web` entry starts a development server, so it is not used");
     }
     if let Some(directory) = framework.site {
@@ -53,7 +51,7 @@ pub(super) fn resolve(
         report.decide("start", command, reason);
     }
     let command = found.map(|(command, _)| command);
-    let server = if input.has_commands() { input.supported_web_command() } else { command.as_deref() };
+    let server = if input.has_commands() { input.web_command() } else { command.as_deref() };
     let missing_gems = server.map(|line| missing_gems(line, framework, gems, input)).unwrap_or_default();
     if !missing_gems.is_empty() {
         report.warn(format!(
@@ -64,9 +62,9 @@ pub(super) fn resolve(
     Ok(Launch::Server { command, missing_gems })
 }
 
-/// Returns the Procfile's `web` command, unless it starts a development server that must be replaced.
+/// Returns the Procfile's `web` command, unless it starts a development server.
 pub(super) fn procfile_command(input: DetectInput<'_>) -> Option<&str> {
-    procfile::web_command(input.tree).filter(|line| input.keeps_dev_server() || !is_dev_server(line))
+    procfile::web_command(input.tree).filter(|line| !is_dev_server(line))
 }
 
 fn is_dev_server(line: &str) -> bool {
@@ -119,8 +117,7 @@ fn missing_gems(
     if !gems.has_lock_file && gems.needs_project_files() && is_own_command {
         return Vec::new();
     }
-    let needs_server = !has_server
-        && (!is_own_command || uses_rackup || runs("puma") || (runs("rails") && input.has_new_defaults()));
+    let needs_server = !has_server && (!is_own_command || uses_rackup || runs("puma") || runs("rails"));
     // Rack 3 moved the code that starts servers into a gem of its own.
     let needs_rackup =
         uses_rackup && !gems.is_installed("rackup") && gems.version("rack").is_none_or(|rack| rack >= (3, 0));

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
 use futures_util::future::join_all;
 use ipnet::Ipv4Net;
-use temps_core::legacy_defaults::{self, Target};
 use temps_core::model::ClusterState;
 use temps_core::nodes::assignment::InstanceTask;
 use temps_core::text::docker::DockerMessage;
@@ -46,7 +45,7 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
     taken = Ipv4Net::aggregate(&[taken, foreign.clone()].concat());
 
     let settings = daemon_settings::read(engine).await;
-    let wants_ipv6 = runtime.network_options.ipv6.unwrap_or_else(|| has_current_defaults(state, task));
+    let wants_ipv6 = runtime.network_options.ipv6.unwrap_or(true);
     let has_ipv6 = wants_ipv6 && ipv6::has_route() && ipv6::obstacle(engine, &settings).await.is_none();
     let mut ipv6_subnet = has_ipv6.then(ipv6::new_subnet);
     let mut ipv6_error = None;
@@ -81,13 +80,6 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
         "the environment needs a network, but other networks and the machine's routes leave no subnet in {}; set `address_range` under [docker] in server.toml to a free range, or remove unused environments",
         ranges.join(", ")
     )))
-}
-
-/// Whether the environment gets IPv6 by default. An environment created before version 0.16 does not, because
-/// it may depend on an external service that allows only the node's IPv4 address.
-fn has_current_defaults(state: Option<&ClusterState>, task: &InstanceTask) -> bool {
-    let target = Target { project: &task.project, environment: &task.environment, is_preview: task.preview };
-    state.is_none_or(|state| legacy_defaults::has_overload_defaults(state, target))
 }
 
 /// Returns the address ranges to choose a subnet from, in order of preference. `foreign` lists the addresses

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use temps_core::legacy_defaults::route_warnings;
 use temps_core::model::{NodeId, Source, Spec};
 use temps_deploy::outcome::print_overrides;
 use temps_deploy::review::{self, AcceptBy};
@@ -38,13 +37,6 @@ pub(super) async fn run(
         }
         None => describe_directory(console, job).await?,
     };
-    // Compute the warnings about old `[routes]` defaults locally. A real deployment reads them from the
-    // environment's status, which a dry run does not have.
-    if job.file.legacy_defaults {
-        for warning in route_warnings(&job.file.spec) {
-            console.screen.warn(&warning);
-        }
-    }
     let plan = match &summary.source {
         Some(source) => plan::fetch(console, job, source).await.map(Some),
         None => Ok(None),

@@ -19,10 +19,8 @@ impl FakeNode {
     }
 
     pub(super) fn get_defaults(&self, request: Request<GetDefaultsRequest>) -> Reply<GetDefaultsResponse> {
-        Ok(Response::new(GetDefaultsResponse {
-            legacy: self.authorize(&request)?.legacy_defaults,
-            ..GetDefaultsResponse::default()
-        }))
+        drop(self.authorize(&request)?);
+        Ok(Response::new(GetDefaultsResponse::default()))
     }
 
     pub(super) fn get_usage(&self, request: Request<GetUsageRequest>) -> Reply<UsageHistory> {

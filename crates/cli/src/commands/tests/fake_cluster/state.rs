@@ -89,7 +89,6 @@ pub(in crate::commands::tests) struct FakeCluster {
     /// Whether the event stream stays open after the last event.
     pub(in crate::commands::tests) keep_stream_open: bool,
     pub(in crate::commands::tests) no_change: bool,
-    pub(in crate::commands::tests) legacy_defaults: bool,
     /// Errors to return from the next mutating calls, in order.
     pub(in crate::commands::tests) queued_errors: Vec<Status>,
 }
