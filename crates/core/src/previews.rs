@@ -97,7 +97,8 @@ pub fn adapt_spec(spec: &mut Spec, rules: PreviewRules) {
 
 /// Returns the environments whose variables, secrets and settings apply to a release. For a preview, the
 /// parent environment comes first, followed by the preview itself.
-pub(crate) fn config_layers<'a>(
+#[must_use]
+pub fn config_layers<'a>(
     state: &'a ClusterState,
     project: &str,
     environment: Option<&'a Environment>,

@@ -128,6 +128,15 @@ impl Database {
         logins
     }
 
+    /// Returns every password and key that the database's containers are given, except those of buckets.
+    #[must_use]
+    pub fn passwords(&self) -> Vec<Redacted> {
+        let sentinel = format!("Sentinel in epoch {}", self.epoch);
+        let own = ["superuser", "replication", "pool", "backups", "TLS", &sentinel].map(|p| self.derive(p));
+        let logins = self.valid_logins().into_iter().map(|login| login.password);
+        own.into_iter().chain([self.app_password()]).map(Redacted).chain(logins).collect()
+    }
+
     pub(crate) fn roles(&self) -> impl Iterator<Item = &DatabaseRole> {
         static OWNER: DatabaseRole = DatabaseRole::Owner;
         [&OWNER].into_iter().chain(&self.access.roles)
