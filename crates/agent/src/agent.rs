@@ -20,6 +20,7 @@ use crate::options::AgentOptions;
 use crate::reconciler::{Reconciler, release_mtime};
 use crate::runtime::exec::{Exec, ExecTarget};
 use crate::runtime::{InstanceJob, Runtime};
+use crate::secrets::InstanceSecrets;
 use crate::store::Store;
 use crate::view::LocalView;
 
@@ -66,7 +67,7 @@ impl Agent {
     #[must_use]
     pub fn logs(&self) -> InstanceLogs {
         InstanceLogs {
-            runtime: Arc::clone(&self.options.runtime),
+            secrets: InstanceSecrets::new(&self.options),
             failed_checks: Arc::clone(&self.failed_checks),
         }
     }
@@ -118,10 +119,10 @@ impl Agent {
     }
 }
 
-/// Reads logs of this node's instances.
+/// Reads logs of this node's instances, with their secrets masked.
 #[derive(Clone)]
 pub struct InstanceLogs {
-    runtime: Arc<dyn Runtime>,
+    secrets: InstanceSecrets,
     failed_checks: Arc<FailedChecks>,
 }
 
@@ -140,7 +141,7 @@ impl InstanceLogs {
     ) -> BoxStream<'static, io::Result<LogLine>> {
         let failed_check =
             if tail > 0 { self.failed_checks.stored_lines(instance) } else { stream::empty().boxed() };
-        let output = self.runtime.logs(instance, tail, until);
+        let output = self.secrets.logs(instance, tail, until);
         if until == Until::Now {
             return failed_check.chain(output).boxed();
         }
@@ -160,7 +161,8 @@ impl InstanceLogs {
     }
 }
 
-/// Runs interactive commands on this node.
+/// Runs interactive commands on this node. Their output is not masked: the caller can read the secrets anyway,
+/// and a dump must arrive unchanged.
 #[derive(Clone)]
 pub struct CommandRunner {
     runtime: Arc<dyn Runtime>,

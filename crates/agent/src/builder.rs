@@ -223,7 +223,7 @@ impl DockerBuilder {
             remote_context: self.images.uses_containerd().await,
         };
         let secrets = self.keys.secrets(task, &options);
-        let create_mask = move || SecretMask::new(secrets.values().map(Redacted::file_content));
+        let create_mask = move || SecretMask::with_fragments(secrets.values().map(Redacted::file_content));
         log.mask = tokio::task::spawn_blocking(create_mask)
             .await
             .map_err(|error| interrupted_failure(&error.to_string()))?;

@@ -18,8 +18,10 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::host::sockets;
-use crate::logs::{TAIL_LINES, Until, read_failure_line, to_printable};
+use crate::logs::{TAIL_LINES, Until, masked_tail, read_failure_line, to_printable, to_text};
+use crate::mask::SecretMask;
 use crate::runtime::{RunInfo, Runtime};
+use crate::secrets::InstanceSecrets;
 use failed_checks::FailedChecks;
 use probe::{CheckResult, UnexpectedResponse};
 use readiness::ReadinessGate;
@@ -60,6 +62,7 @@ impl HealthStatus {
 
 pub(crate) struct HealthMonitor {
     pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) secrets: InstanceSecrets,
     pub(crate) task: InstanceTask,
     pub(crate) running: RunInfo,
     pub(crate) edge_reports: watch::Receiver<EdgeReport>,
@@ -126,6 +129,7 @@ impl HealthMonitor {
         report: impl Fn(InstanceId, HealthStatus),
     ) {
         let monitor_started_at = Instant::now();
+        let mask = self.secrets.mask(self.task.instance.id).await.unwrap_or_default();
         let mut gate = ReadinessGate::new(health.clone(), initial_status.observed)
             .with_proven_release(self.task.is_proven);
         let mut status = initial_status;
@@ -170,7 +174,11 @@ impl HealthMonitor {
                 }
                 was_ready |= gate.state() == ObservedState::Ready;
                 new_status.observed = gate.state();
-                new_status.last_check = Some(result.text);
+                let text = mask.apply(&result.text);
+                new_status.last_check = Some(match method {
+                    CheckMethod::Command(_) => to_printable(text.as_bytes()),
+                    CheckMethod::Http(_) => text,
+                });
                 if result.passed {
                     new_status.log_tail.clear();
                     if gate.state() == ObservedState::Ready {
@@ -179,7 +187,7 @@ impl HealthMonitor {
                     }
                 } else if new_status.observed != status.observed || new_status.last_check != status.last_check
                 {
-                    (new_status.log_tail, ()) = tokio::join!(self.log_tail(), self.record(response));
+                    (new_status.log_tail, ()) = tokio::join!(self.log_tail(&mask), self.record(response));
                 }
                 if new_status != status {
                     status = new_status;
@@ -266,26 +274,30 @@ impl HealthMonitor {
     async fn record(&self, response: Option<UnexpectedResponse>) {
         let Some(response) = response else { return };
         let (checks, task, spec) = (Arc::clone(&self.failed_checks), self.task.clone(), self.spec.clone());
-        let result =
-            tokio::task::spawn_blocking(move || checks.record(&task, spec.as_deref(), &response)).await;
+        let secrets = self.secrets.clone();
+        let record = move || {
+            let secrets = secrets.values(task.instance.id).unwrap_or_default();
+            checks.record(&task, spec.as_deref(), secrets, &response)
+        };
+        let result = tokio::task::spawn_blocking(record).await;
         if let Ok(Err(error)) = result {
             tracing::warn!(instance = %self.task.instance.id, %error, "failed to save a failed health check");
         }
     }
 
     /// Returns the last log lines. Uses a short timeout, so that a slow read does not delay a status report.
-    async fn log_tail(&self) -> Vec<String> {
+    async fn log_tail(&self, mask: &SecretMask) -> Vec<String> {
         let mut tail = Vec::new();
         let mut lines = self.runtime.logs(self.task.instance.id, TAIL_LINES, Until::Now).take(TAIL_LINES);
         let read_future = async {
             while let Some(line) = lines.try_next().await? {
-                tail.push(to_printable(&line.bytes));
+                tail.push(to_text(&line.bytes));
             }
             Ok::<_, std::io::Error>(())
         };
         let result = tokio::time::timeout(LOG_READ_TIMEOUT, read_future).await;
         tail.extend(result.unwrap_or_else(|elapsed| Err(elapsed.into())).err().map(read_failure_line));
-        tail
+        masked_tail(tail, mask)
     }
 
     fn uptime_at(&self, monitor_start: Instant, instant: Instant) -> Millis {

@@ -23,6 +23,7 @@ mod mask;
 mod options;
 mod reconciler;
 pub mod runtime;
+mod secrets;
 pub mod store;
 mod stream;
 mod supervise;

@@ -4,6 +4,8 @@
 //! `err+` for a partial line that continues in the next line of the same stream. The application's bytes are
 //! stored verbatim and never interpreted. The newest lines are in `log`, older ones in `log.1` and `log.2`.
 
+mod last_line;
+mod masked;
 mod read;
 mod retained;
 mod write;
@@ -11,9 +13,9 @@ mod write;
 use bytes::Bytes;
 use temps_core::model::Millis;
 
-pub(crate) use read::{
-    MAX_TAIL_LINE_BYTES, last_nonblank_line, lines_with_fallback, read_failure_line, to_printable,
-};
+pub(crate) use last_line::LastLineBuffer;
+pub(crate) use masked::{masked_lines, masked_tail};
+pub(crate) use read::{MAX_TAIL_LINE_BYTES, lines_with_fallback, read_failure_line, to_printable, to_text};
 pub use read::{Until, last_lines, lines};
 pub(crate) use retained::RetainedLogs;
 pub(crate) use write::{LineSplitter, RotatedLog};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::routing::table::EdgeReport;
+use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 use tokio::sync::watch;
 
@@ -38,4 +39,6 @@ pub struct AgentOptions {
     pub disk_paths: Vec<PathBuf>,
     /// If a node is cut off from the quorum for this long, other nodes may take over its exclusive instances.
     pub lease: Duration,
+    /// Encrypts the secrets that the agent stores in order to mask them in logs.
+    pub seal: Seal,
 }

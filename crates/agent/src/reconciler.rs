@@ -55,6 +55,7 @@ use crate::health::HealthStatus;
 use crate::health::failed_checks::FailedChecks;
 use crate::local::{LifecycleStage, LocalInstance};
 use crate::runtime::{ListedInstance, RunInfo, Runtime, StartError};
+use crate::secrets::InstanceSecrets;
 use crate::store::{Fetch, Store, StoreError};
 use crate::view::LocalView;
 use baseline::TrafficHistory;
@@ -105,6 +106,7 @@ pub(crate) enum Event {
 pub(crate) struct Reconciler {
     ledger: Arc<dyn Ledger>,
     runtime: Arc<dyn Runtime>,
+    secrets: InstanceSecrets,
     builder: Option<Arc<dyn Build>>,
     store: Arc<Store>,
     fetch: Arc<dyn Fetch>,
@@ -144,6 +146,7 @@ impl Reconciler {
     ) -> (Self, mpsc::UnboundedReceiver<Event>) {
         let (event_tx, events) = mpsc::unbounded_channel();
         let reconciler = Self {
+            secrets: InstanceSecrets::new(&options),
             node_monitor: NodeMonitor::new(
                 NodeCondition::new(options.runtime.kind(), options.labels)
                     .with_public_ips(options.public_ips),

@@ -1,7 +1,8 @@
 //! The interface for running instances on this node, implemented for local processes and for containers.
 //!
 //! A runtime starts, lists, watches, stops and removes instances. It makes no decisions, and it persists all
-//! state that must outlive the server process.
+//! state that must outlive the server process. It returns an application's output with its secrets, so the
+//! agent reads logs and exits through `InstanceSecrets`.
 
 pub mod docker;
 pub mod exec;

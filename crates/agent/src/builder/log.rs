@@ -9,6 +9,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ use super::steps::StepParser;
 use crate::files::{self, JsonFile};
 use crate::logs::{
     LOG_FILES, LineSplitter, LogLine, MAX_FILE_BYTES, RotatedLog, Source, TAIL_LINES, Until, last_lines,
-    lines,
+    lines, to_printable,
 };
 use crate::mask::{PendingOutput, SecretMask};
 use crate::supervise::EXIT_FILE;
@@ -180,7 +181,8 @@ impl BuildLog {
     /// Logs the unterminated last lines of a finished step, or of all steps if `step` is `None`.
     pub(super) fn flush_output(&mut self, step: Option<&str>) {
         let ended = self.pending_output.extract_if(.., |(name, _), _| step.is_none_or(|step| step == name));
-        let lines: Vec<_> = ended.map(|(_, pending)| self.mask.finish(pending)).collect();
+        let lines: Vec<_> =
+            ended.map(|(_, mut pending)| self.mask.finish(&mut pending, Bytes::new())).collect();
         for line in lines.iter().filter(|line| !line.is_empty()) {
             self.append(line);
             self.append(b"\n");
@@ -215,7 +217,7 @@ impl BuildLog {
     pub(super) fn tail(&mut self) -> Vec<String> {
         let partial_line = self.splitter.finish(wall_clock());
         self.log.write(&partial_line);
-        last_lines(&self.dir, TAIL_LINES)
+        last_lines(&self.dir, TAIL_LINES).iter().map(|line| to_printable(line.as_bytes())).collect()
     }
 
     /// Writes the final status line and closes the log.

@@ -8,7 +8,7 @@ use std::io::Read;
 use flate2::read::{GzDecoder, ZlibDecoder};
 use temps_core::text::escape::to_printable;
 
-use crate::mask::{MAX_PATTERN_BYTES, MIN_PATTERN_BYTES, SecretMask};
+use crate::mask::{FRAGMENT_BYTES, MIN_SECRET_BYTES, SecretMask};
 
 /// Maximum size of a body, both before and after decompression. It is this large because error pages often
 /// begin with long style sheets.
@@ -49,7 +49,7 @@ impl Body {
             // Mask secrets that contain `<` or `&` before converting the HTML to text. The conversion could
             // alter such a secret, which would then no longer be recognized.
             for secret in secrets.iter().filter_map(|secret| str::from_utf8(secret).ok()) {
-                if secret.len() >= MIN_PATTERN_BYTES && secret.contains(['<', '&']) {
+                if secret.len() >= MIN_SECRET_BYTES && secret.contains(['<', '&']) {
                     text = text.replace(secret, "***");
                 }
             }
@@ -59,11 +59,11 @@ impl Body {
             let lines = bytes.split(|byte| matches!(byte, b'\n' | b'\r'));
             lines.map(|line| to_printable(line, usize::MAX)).collect::<Vec<_>>().join("\n")
         };
-        let mask = SecretMask::new(secrets.iter().map(|secret| printable(secret).into_bytes()));
+        let mask = SecretMask::with_fragments(secrets.iter().map(|secret| printable(secret).into_bytes()));
         let mut text = mask.apply(&printable(text.as_bytes()));
         if !is_complete {
             // Drop the end of a truncated body. It may hold the start of a secret, too short to be masked.
-            let end = text.len().saturating_sub(MAX_PATTERN_BYTES).max(text.rfind('\n').unwrap_or(0));
+            let end = text.len().saturating_sub(FRAGMENT_BYTES).max(text.rfind('\n').unwrap_or(0));
             text.truncate((0..=end).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0));
         }
         let lines = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).map(str::to_owned);

@@ -10,12 +10,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use percent_encoding::percent_decode_str;
 use temps_core::model::{InstanceId, Spec};
 use temps_core::nodes::assignment::InstanceTask;
 use temps_core::text::escape::to_printable;
 use tokio::sync::broadcast;
-use url::Url;
 
 use super::probe::UnexpectedResponse;
 use crate::logs::{self, LogLine, MAX_TAIL_LINE_BYTES, RetainedLogs, Source, Until};
@@ -40,13 +38,14 @@ impl FailedChecks {
         &self,
         task: &InstanceTask,
         spec: Option<&Spec>,
+        mut secrets: Vec<Vec<u8>>,
         response: &UnexpectedResponse,
     ) -> io::Result<()> {
         let (id, at) = (task.instance.id, temps_ledger::wall_clock());
         let to_line =
             |text: String| LogLine { at, source: Source::Check, is_complete: true, bytes: text.into() };
-        let lines: Arc<[LogLine]> =
-            describe(response, &secrets_of(task, spec)).into_iter().map(to_line).collect();
+        secrets.extend(variables_of(task, spec));
+        let lines: Arc<[LogLine]> = describe(response, &secrets).into_iter().map(to_line).collect();
         let mut copy = self.stored.start_copy(id, &format!("{} ({})", task.project, task.environment))?;
         lines.iter().for_each(|line| copy.write(line));
         self.stored.finish_copy(copy)?;
@@ -96,23 +95,11 @@ fn describe(response: &UnexpectedResponse, secrets: &[Vec<u8>]) -> Vec<String> {
     }
 }
 
-/// Returns the values to mask: all of the instance's variables and files, because a debug page may list them.
-/// Values from `temps.toml` are exempt, because they are not secret and are often common words such as
-/// `production`.
-fn secrets_of(task: &InstanceTask, spec: Option<&Spec>) -> Vec<Vec<u8>> {
-    let variables = task
-        .variables
-        .iter()
-        .filter(|(name, value)| spec.and_then(|s| s.variables.get(*name)) != Some(*value));
-    let mut secrets = Vec::new();
-    for (_, value) in variables.chain(&task.files) {
-        secrets.push(value.file_content());
-        // Also mask the password in a URL, because an application may print it separately.
-        if let Ok(url) = Url::parse(&value.0)
-            && let Some(password) = url.password()
-        {
-            secrets.extend([password.as_bytes().to_vec(), percent_decode_str(password).collect()]);
-        }
-    }
-    secrets
+/// Returns the instance's variables. They are masked like its secrets, because a debug page may list them. Values
+/// from `temps.toml` are exempt, because they are often common words such as `production`.
+fn variables_of(task: &InstanceTask, spec: Option<&Spec>) -> Vec<Vec<u8>> {
+    let variables = task.variables.iter();
+    let variables =
+        variables.filter(|(name, value)| spec.and_then(|s| s.variables.get(*name)) != Some(*value));
+    variables.map(|(_, value)| value.file_content()).collect()
 }

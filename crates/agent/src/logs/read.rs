@@ -82,7 +82,7 @@ pub fn last_lines(dir: &Path, n: usize) -> Vec<String> {
         Ok(())
     };
     let failure = read().err().map(read_failure_line);
-    queue.iter().map(|line| to_printable(&line.bytes)).chain(failure).collect()
+    queue.iter().map(|line| to_text(&line.bytes)).chain(failure).collect()
 }
 
 struct LogReader {
@@ -270,9 +270,10 @@ fn find_tail_start(file: &mut File, count: usize) -> io::Result<(u64, usize)> {
     Ok((0, newline_count))
 }
 
-/// Returns the last non-blank line as printable text.
-pub(crate) fn last_nonblank_line(bytes: &[u8]) -> Option<String> {
-    bytes.rsplit(|b| *b == b'\n').map(to_printable).find(|line| !line.trim().is_empty())
+/// Strips control characters and escape sequences. The text stays whole, because a truncated secret could not be
+/// masked.
+pub(crate) fn to_text(bytes: &[u8]) -> String {
+    temps_core::text::escape::to_printable(bytes, usize::MAX)
 }
 
 /// Strips control characters and escape sequences, and truncates the text to [`MAX_TAIL_LINE_BYTES`].

@@ -111,7 +111,7 @@ async fn slow_log_does_not_block_the_runtime() {
 }
 
 #[test]
-fn tail_is_sanitized_and_truncated() {
+fn tail_is_sanitized_but_not_truncated() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut log = RotatedLog::new(dir.path(), 1_000_000);
     write_text(&mut log, b"\x1b[31mred\x1b[0m\tand\x07 \xff bad\n");
@@ -123,6 +123,5 @@ fn tail_is_sanitized_and_truncated() {
     log.write(&long_line);
     let tail = last_lines(dir.path(), 3);
     assert_eq!(tail[0], "red and \u{fffd} bad");
-    let truncated_line = tail.last().expect("a line");
-    assert!(truncated_line.len() <= 400 && truncated_line.ends_with('…'), "{} bytes", truncated_line.len());
+    assert_eq!(tail[2], "ä".repeat(500));
 }

@@ -11,7 +11,8 @@ use super::outbox::FactKey;
 use super::{Event, Reconciler, drain, listing, mtime};
 use crate::health::{HealthMonitor, HealthStatus, hang};
 use crate::local::{LifecycleStage, LocalInstance, MonitorMode};
-use crate::runtime::{InstanceJob, RunState, Runtime, StartError};
+use crate::runtime::{InstanceJob, RunState, StartError};
+use crate::secrets::InstanceSecrets;
 
 /// Before stopping an instance, the agent reports how many connections the stop will abort. If that report is
 /// not acknowledged within this timeout, the agent stops the instance anyway.
@@ -56,12 +57,17 @@ impl Reconciler {
         let mtime = mtime::release_mtime(&state, task.instance.release);
         let node_name = state.node_name(self.ledger.node());
         let job = InstanceJob { task, node_name, artifact_path, mtime };
-        let runtime = Arc::clone(&self.runtime);
+        let (runtime, secrets) = (Arc::clone(&self.runtime), self.secrets.clone());
         let event_tx = self.event_tx.clone();
         self.tasks.spawn(async move {
-            let result = runtime.start(&job).await;
+            secrets.record(&job.task);
+            let mut result = runtime.start(&job).await;
+            // The engine quotes a variable that it rejects.
+            if let Err(StartError::Failed(reason)) = &mut result {
+                *reason = secrets.mask(id).await.unwrap_or_default().apply(reason);
+            }
             let event = match &result {
-                Err(StartError::AlreadyExited) => exit_event(runtime.as_ref(), id).await,
+                Err(StartError::AlreadyExited) => exit_event(&secrets, id).await,
                 Ok(_) | Err(_) => None,
             };
             let _ = event_tx.send(event.unwrap_or(Event::Started(id, result)));
@@ -69,12 +75,12 @@ impl Reconciler {
     }
 
     pub(super) fn watch_exit(&mut self, id: InstanceId) {
-        let runtime = Arc::clone(&self.runtime);
+        let (runtime, secrets) = (Arc::clone(&self.runtime), self.secrets.clone());
         let event_tx = self.event_tx.clone();
         self.tasks.spawn(async move {
             runtime.wait_stopped(id).await;
             let _ = event_tx.send(Event::Exiting(id));
-            let _ = event_tx.send(Event::Exited(id, runtime.wait(id).await));
+            let _ = event_tx.send(Event::Exited(id, secrets.wait(id).await));
         });
     }
 
@@ -97,6 +103,8 @@ impl Reconciler {
         instance.health = HealthStatus::from_task(&task);
         let health = instance.health.clone();
         self.start_health_checks(id, health);
+        let secrets = self.secrets.clone();
+        self.tasks.spawn(async move { secrets.record_if_missing(&task) });
     }
 
     /// Starts health checks for the instance, replacing any checks that are already running.
@@ -113,6 +121,7 @@ impl Reconciler {
             run_info.endpoint.as_ref().filter(|_| task.process.http).and_then(|e| e.address.parse().ok());
         let monitor = HealthMonitor {
             runtime: Arc::clone(&self.runtime),
+            secrets: self.secrets.clone(),
             task: task.clone(),
             running: run_info,
             edge_reports: self.edge.clone(),
@@ -203,9 +212,9 @@ impl Reconciler {
 
 /// Looks up the exit status of an instance that has already run, so that the report gives the real cause
 /// instead of a start error.
-async fn exit_event(runtime: &dyn Runtime, id: InstanceId) -> Option<Event> {
+async fn exit_event(secrets: &InstanceSecrets, id: InstanceId) -> Option<Event> {
     let listed_instance =
-        runtime.list().await.ok()?.into_iter().find(|listed_instance| listed_instance.instance == id)?;
+        secrets.list().await.ok()?.into_iter().find(|listed_instance| listed_instance.instance == id)?;
     match listed_instance.state {
         RunState::Exited(exit) => Some(Event::Exited(id, exit)),
         RunState::Running(_) | RunState::Unstarted => None,

@@ -211,9 +211,10 @@ impl Reconciler {
         let state = self.ledger.state();
         let runtime = Arc::clone(&self.runtime);
         let ledger = Arc::clone(&self.ledger);
-        let failed_checks = Arc::clone(&self.failed_checks);
+        let (failed_checks, secrets) = (Arc::clone(&self.failed_checks), self.secrets.clone());
         self.tasks.spawn(async move {
             let result = runtime.remove_leftovers(&state).await.and(failed_checks.evict());
+            let result = result.and(secrets.evict().await);
             ledger.tasks().record("the removal of old logs, networks and volumes", result);
         });
         let ledger = Arc::clone(&self.ledger);

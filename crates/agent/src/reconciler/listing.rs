@@ -91,13 +91,13 @@ impl Reconciler {
         if !self.list_schedule.try_start(now) {
             return;
         }
-        let runtime = Arc::clone(&self.runtime);
+        let secrets = self.secrets.clone();
         let event_tx = self.event_tx.clone();
         self.tasks.spawn(async move {
             let requested_at = Instant::now();
             let timeout_error = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "timed out"));
             let result =
-                tokio::time::timeout(LIST_TIMEOUT, runtime.list()).await.unwrap_or_else(timeout_error);
+                tokio::time::timeout(LIST_TIMEOUT, secrets.list()).await.unwrap_or_else(timeout_error);
             let _ = event_tx.send(Event::Listed(requested_at, result));
         });
     }

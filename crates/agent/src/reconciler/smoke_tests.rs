@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use temps_core::command::Observation;
 use temps_core::model::{InstanceId, SmokeTest, SmokeTestResult};
@@ -15,7 +16,8 @@ use super::diff::Freshness;
 use super::facts::immediate_fact;
 use super::outbox::{Fact, FactKey};
 use super::{Event, RETRY_DELAY, Reconciler};
-use crate::logs::{MAX_LINE_BYTES, TAIL_LINES, to_printable};
+use crate::logs::{MAX_LINE_BYTES, TAIL_LINES, masked_tail, to_text};
+use crate::mask::{PendingOutput, SecretMask};
 use crate::runtime::Runtime;
 use crate::runtime::exec::{Exec, ExecTarget, Output};
 
@@ -64,9 +66,11 @@ impl Reconciler {
         ];
         let (runtime, event_tx, incarnation) =
             (Arc::clone(&self.runtime), self.event_tx.clone(), running.incarnation.clone());
+        let secrets = self.secrets.clone();
         let task = self.tasks.spawn(async move {
+            let mask = secrets.mask(id).await.unwrap_or_default();
             for attempt in 1_u32.. {
-                let (result, is_conclusive) = run(&*runtime, id, &test, variables.clone()).await;
+                let (result, is_conclusive) = run(&*runtime, id, &test, variables.clone(), &mask).await;
                 // Report a failure only if the engine is healthy and the instance still runs. An engine
                 // problem is not the release's fault, and an exit is reported separately.
                 if result == SmokeTestResult::Passed
@@ -95,6 +99,7 @@ async fn run(
     id: InstanceId,
     test: &SmokeTest,
     variables: Vec<(&'static str, String)>,
+    mask: &SecretMask,
 ) -> (SmokeTestResult, bool) {
     let (output, mut chunks) = mpsc::channel(1);
     let exec = Exec {
@@ -104,11 +109,12 @@ async fn run(
         input: stream::empty().boxed(),
         output,
     };
-    let mut tail = Vec::new();
+    let (mut tail, mut stdout, mut stderr) = (Vec::new(), PendingOutput::default(), PendingOutput::default());
     let read_until_exit = async {
         loop {
             match chunks.recv().await? {
-                Output::Stdout(bytes) | Output::Stderr(bytes) => tail.extend_from_slice(&bytes),
+                Output::Stdout(bytes) => tail.extend(mask.feed(&mut stdout, &bytes)),
+                Output::Stderr(bytes) => tail.extend(mask.feed(&mut stderr, &bytes)),
                 Output::Exited(code) => return Some(code),
             }
             tail.drain(..tail.len().saturating_sub(MAX_LINE_BYTES));
@@ -123,8 +129,11 @@ async fn run(
         Ok((result, None)) => result.err().unwrap_or_else(|| "an unknown exit code".to_owned()),
         Err(_) => format!("timed out after {}", text::duration(test.timeout)),
     };
-    let lines = tail.rsplit(|byte| *byte == b'\n').map(to_printable).filter(|line| !line.trim().is_empty());
+    for mut pending in [stdout, stderr] {
+        tail.extend(mask.finish(&mut pending, Bytes::from_static(b"\n")));
+    }
+    let lines = tail.rsplit(|byte| *byte == b'\n').map(to_text).filter(|line| !line.trim().is_empty());
     let mut log_tail: Vec<_> = lines.take(TAIL_LINES).collect();
     log_tail.reverse();
-    (SmokeTestResult::Failed { reason, log_tail }, is_conclusive)
+    (SmokeTestResult::Failed { reason, log_tail: masked_tail(log_tail, mask) }, is_conclusive)
 }

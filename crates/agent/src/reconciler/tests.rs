@@ -69,6 +69,7 @@ impl Harness {
             labels: BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]),
             disk_paths: vec![Path::new("/").to_owned()],
             lease,
+            seal: temps_identity::seal::Seal::from_ca_key("test"),
         };
         let failed_checks = FailedChecks::open(dir.path().join("failed-checks")).expect("open failed checks");
         let (reconciler, events) = Reconciler::new(options, view_tx, Arc::new(failed_checks));

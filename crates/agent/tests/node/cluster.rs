@@ -179,6 +179,7 @@ impl Cluster {
             labels: BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]),
             disk_paths: vec![self.fixture.data_dir()],
             lease: self.lease,
+            seal: temps_identity::seal::Seal::from_ca_key("test"),
         })
         .expect("opened")
     }

@@ -126,6 +126,7 @@ impl Node {
             public_ips: self.config.edge_public_ips.clone(),
             disk_paths: components.disk_paths,
             lease: self.config.lease,
+            seal: Seal::from_identity(&self.identity),
         })?;
         let local_view = agent.local_view();
         let history = Arc::new(History::open(self.config.data_dir.join("history"))?);

@@ -19,10 +19,9 @@ use tokio::time::timeout;
 use super::group::ProcessGroup;
 use crate::host::confine::{self, Confinement};
 use crate::host::priority::Priority;
-use crate::logs::last_nonblank_line;
+use crate::logs::LastLineBuffer;
 
-/// Number of trailing output bytes retained for the error message.
-const OUTPUT_TAIL_BYTES: usize = 4 * 1024;
+const READ_BUFFER_BYTES: usize = 4 * 1024;
 /// How long to wait for remaining output after the command exits.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -38,9 +37,9 @@ pub(super) async fn run(
     let group = ProcessGroup::from_leader(&child);
     let mut output = pipe::Receiver::from_owned_fd(output).map_err(describe_error)?;
     let exit_task = group.spawn_wait(child);
-    let mut tail = Vec::new();
+    let mut last_line = LastLineBuffer::default();
     let result = {
-        let read_output = read_tail(&mut output, &mut tail);
+        let read_output = read_last_line(&mut output, &mut last_line);
         tokio::pin!(read_output, exit_task);
         let completion = async {
             tokio::select! {
@@ -54,9 +53,9 @@ pub(super) async fn run(
         timeout(time_limit, completion).await
     };
     drop(group);
-    let output_suffix = match last_nonblank_line(&tail) {
-        Some(line) => format!(": {line}"),
-        None => String::new(),
+    let output_suffix = match last_line.text() {
+        line if line.is_empty() => line,
+        line => format!(": {line}"),
     };
     match result {
         Ok(Ok(Ok(status))) if status.success() => Ok(()),
@@ -102,11 +101,9 @@ fn spawn(
     Ok((child, reader.into()))
 }
 
-async fn read_tail(output: &mut pipe::Receiver, tail: &mut Vec<u8>) {
-    let mut buf = vec![0; OUTPUT_TAIL_BYTES];
+async fn read_last_line(output: &mut pipe::Receiver, last_line: &mut LastLineBuffer) {
+    let mut buf = vec![0; READ_BUFFER_BYTES];
     while let Ok(n @ 1..) = output.read(&mut buf).await {
-        tail.extend_from_slice(&buf[..n]);
-        let excess_bytes = tail.len().saturating_sub(OUTPUT_TAIL_BYTES);
-        tail.drain(..excess_bytes);
+        last_line.push(&buf[..n]);
     }
 }

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use temps_core::model::{InstanceId, Millis};
 
 use super::{Container, ENVIRONMENT_LABEL, PROJECT_LABEL, ResourceOwner, State};
-use crate::logs::{LogLine, Source, TAIL_LINES, Until, read_failure_line, to_printable};
+use crate::logs::{LogLine, Source, TAIL_LINES, Until, read_failure_line, to_text};
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::engine::{Engine, PING_TIMEOUT, QUICK_TIMEOUT, SLOW_TIMEOUT};
 
@@ -70,7 +70,7 @@ pub(in crate::runtime::docker) async fn tail(engine: &Engine, container: &str) -
         if last_lines.len() == TAIL_LINES {
             last_lines.pop_front();
         }
-        last_lines.push_back(to_printable(&line.1.bytes));
+        last_lines.push_back(to_text(&line.1.bytes));
     }
     last_lines.into()
 }

@@ -12,15 +12,13 @@ use temps_core::model::{InstanceId, Millis};
 use temps_core::text;
 
 use super::liveness::container_process;
-use crate::logs::to_printable;
+use crate::logs::LastLineBuffer;
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::container::command_line::to_argv;
 use crate::runtime::docker::engine::{Engine, EngineError, QUICK_TIMEOUT};
 
 /// Delay before retrying if the engine is unavailable.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of bytes kept from one output line.
-const MAX_LINE_BYTES: usize = 4 * 1024;
 /// Maximum number of times to poll for a command's exit code after its output has closed.
 const EXIT_CODE_ATTEMPTS: u32 = 20;
 
@@ -125,52 +123,5 @@ pub(super) async fn signal_exec(engine: &Engine, id: &str, signal: Signal) {
     if container_process(&container_id, pid).is_some() {
         // Ignore the error: if signalling is not permitted, the command runs until it exits by itself.
         let _ = kill(Pid::from_raw(pid), signal);
-    }
-}
-
-/// Tracks the last non-empty line of a stream.
-#[derive(Debug, Default)]
-struct LastLineBuffer {
-    complete_line: Vec<u8>,
-    partial_line: Vec<u8>,
-}
-
-impl LastLineBuffer {
-    fn push(&mut self, bytes: &[u8]) {
-        for part in bytes.split_inclusive(|b| *b == b'\n') {
-            let remaining_bytes = MAX_LINE_BYTES.saturating_sub(self.partial_line.len());
-            self.partial_line.extend_from_slice(&part[..part.len().min(remaining_bytes)]);
-            if part.ends_with(b"\n") {
-                let line = std::mem::take(&mut self.partial_line);
-                if !line.trim_ascii().is_empty() {
-                    self.complete_line = line;
-                }
-            }
-        }
-    }
-
-    fn text(&self) -> String {
-        let line =
-            if self.partial_line.trim_ascii().is_empty() { &self.complete_line } else { &self.partial_line };
-        to_printable(line.trim_ascii())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{LastLineBuffer, MAX_LINE_BYTES};
-
-    #[test]
-    fn finds_last_line_across_chunk_boundaries() {
-        let mut last_line = LastLineBuffer::default();
-        assert_eq!(last_line.text(), "");
-        for part in [&b"one\ntw"[..], b"o\n", b"\n  \n"] {
-            last_line.push(part);
-        }
-        assert_eq!(last_line.text(), "two");
-        last_line.push(b"three");
-        assert_eq!(last_line.text(), "three");
-        last_line.push(&vec![b'x'; 10 * MAX_LINE_BYTES]);
-        assert!(last_line.partial_line.len() <= MAX_LINE_BYTES);
     }
 }

@@ -1,0 +1,64 @@
+//! Decides which values are secret for an instance.
+//!
+//! A release does not record which of its variables are secrets. A variable therefore counts as one unless
+//! `temps.toml` or the environment has the same value as an ordinary variable.
+
+use temps_core::model::{BackupTarget, ClusterState, Environment, Instance, Redacted, Release, Variables};
+use temps_core::previews::config_layers;
+use temps_core::workload::Workload;
+
+use crate::mask::url_passwords;
+
+/// Returns the secrets among the variables and the secret files that an instance gets. Of an ordinary variable,
+/// only the password in a URL is secret. A derived variable is masked where it contains the secret that it comes
+/// from, so a host name that is taken from a database's URL stays readable.
+pub(super) fn given_to(
+    state: &ClusterState,
+    instance: &Instance,
+    [variables, files]: [&Variables; 2],
+) -> Vec<Redacted> {
+    let release = state.releases.get(&instance.release);
+    let is_secret = |name: &String| {
+        release.is_none_or(|release| {
+            let layers = layers(state, release);
+            let mut ordinary = layers.iter().map(|layer| &layer.variables).chain([&release.spec.variables]);
+            release.variables.get(name).is_some_and(|value| !ordinary.any(|all| all.get(name) == Some(value)))
+        })
+    };
+    let mut secrets = Vec::from_iter(files.values().cloned());
+    for (name, value) in variables {
+        if is_secret(name) {
+            secrets.push(value.clone());
+        } else {
+            secrets.extend(url_passwords(&value.0).map(Redacted::from_file_content));
+        }
+    }
+    secrets
+}
+
+/// Returns the secrets that the instance's release has now.
+pub(super) fn of_release(state: &ClusterState, instance: &Instance) -> Vec<Redacted> {
+    let release = state.releases.get(&instance.release);
+    release.map(|release| given_to(state, instance, [&release.variables, &release.files])).unwrap_or_default()
+}
+
+/// Returns the current secrets of the instance's environment, which may have been ordinary variables when the
+/// instance started. For a managed database, these are the passwords that its containers get while they run.
+pub(super) fn current(state: &ClusterState, instance: &Instance) -> Vec<Redacted> {
+    let Some(environment) = state.environments.get(&instance.environment) else { return Vec::new() };
+    let Some(database) = Workload::of(state, environment).database() else {
+        return environment.secrets.values().map(|secret| secret.value.clone()).collect();
+    };
+    let mut secrets = database.passwords();
+    for destination in state.backup_destinations.values() {
+        if let BackupTarget::Bucket { secret_key, .. } = &destination.target {
+            secrets.push(secret_key.clone());
+        }
+    }
+    secrets
+}
+
+fn layers<'a>(state: &'a ClusterState, release: &Release) -> Vec<&'a Environment> {
+    let project = state.project_of_environment(release.environment).unwrap_or_default();
+    config_layers(state, project, state.environments.get(&release.environment), &release.spec)
+}
