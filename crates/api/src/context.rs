@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use temps_core::command::{Command, Outcome, Receipt};
 use temps_core::model::{ClusterState, Node};
+use temps_core::names;
 use temps_core::routing::table::EdgeReport;
 use temps_identity::token::Fingerprint;
 use temps_identity::{NodeIdentity, authority, ca_fingerprint};
@@ -206,6 +207,16 @@ impl ApiContext {
     /// Like [`ApiContext::propose`], but also returns the receipt of a rejected command.
     pub(crate) async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
         temps_core::limits::check(&self.ledger.state(), &command).map_err(Status::invalid_argument)?;
+        // This node may not have heard of a name that was created a moment ago.
+        if names::check_request(&self.ledger.state(), &caller.name, &command).is_err() {
+            let state = self.read_fresh().await?;
+            names::check_request(&state, &caller.name, &command).map_err(|e| rejection_status(&e))?;
+        }
+        self.write_unchecked(caller, command).await
+    }
+
+    /// Like [`ApiContext::write`], but leaves all checks to `apply`.
+    pub(crate) async fn write_unchecked(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
         let proposal = Proposal { key: caller.ledger_idempotency_key(), actor: caller.actor(), command };
         self.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))
     }

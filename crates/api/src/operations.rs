@@ -19,7 +19,7 @@ use crate::handlers::deployments::{build_log, bundles, commands, explain, images
 use crate::handlers::monitoring::{doctor, history, logs, metrics, notifications, usage};
 use crate::handlers::nodes::{addresses, cluster};
 use crate::handlers::projects::{
-    environments, jobs, lifecycle, previews, pushes, repositories, secrets, settings,
+    environments, jobs, lifecycle, names, previews, pushes, repositories, secrets, settings,
 };
 use crate::handlers::routing::{assets, domains, traffic};
 use crate::handlers::volumes::{kept_volumes, volume_key};
@@ -180,6 +180,7 @@ operations! {
     get_settings: GetSettingsRequest => GetSettingsResponse, Viewer, |r| Project(&r.project), "reading", settings::get;
     set_settings: SetSettingsRequest => SetSettingsResponse, Deployer, |r| Project(&r.project), "changing settings", settings::set;
     create_project: CreateProjectRequest => CreateProjectResponse, Deployer, |r| Project(&r.name), "creating a project", environments::create_project;
+    create_environment: CreateEnvironmentRequest => CreateEnvironmentResponse, Deployer, |r| Project(&r.project), "creating an environment", names::create_environment;
     create_token: CreateTokenRequest => CreateTokenResponse, Admin, |_| Cluster, "creating a token", users::create_token;
     list_tokens: ListTokensRequest => ListTokensResponse, Admin, |_| Cluster, "listing tokens", users::list_tokens;
     revoke_token: RevokeTokenRequest => PeopleChanged, Admin, |_| Cluster, "revoking a token", users::revoke_token;

@@ -338,6 +338,11 @@ pub enum Command {
         no_rollback: bool,
         basis: Option<Basis>,
     },
+    /// Creates an environment without a release, and its project if needed.
+    CreateEnvironment {
+        project: String,
+        environment: String,
+    },
 }
 
 #[cfg(test)]

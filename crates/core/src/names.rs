@@ -1,5 +1,12 @@
 //! Naming rules for projects, environments, processes, volumes, nodes, tokens, variables and secrets.
 
+mod existence;
+mod similar;
+
+pub(crate) use existence::check_existing;
+pub use existence::{BUILT_IN_ENVIRONMENTS, Declared, check_new, check_request};
+pub use similar::{closest_match, is_near_miss};
+
 pub const MAX_NAME_LEN: usize = 40;
 
 /// Whether `name` consists of 1 to [`MAX_NAME_LEN`] lower-case letters, digits and inner dashes.

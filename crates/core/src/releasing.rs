@@ -64,7 +64,8 @@ struct Trial {
 /// Returns the command for a request by `actor`.
 ///
 /// # Errors
-/// Fails if the request lacks something that the environment cannot supply, or was confirmed for an earlier state.
+/// Fails if the request has a mistyped name, lacks something that the environment cannot supply, or was confirmed for
+/// an earlier state.
 pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<Prepared, Rejection> {
     let environment = state.environment(&request.project, &request.environment);
     let newest = environment.and_then(|e| state.deployments_of(e.id).next()).map_or(0, |d| d.id.0);
@@ -75,6 +76,9 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
                 request.project, request.environment
             ),
         });
+    }
+    if let Intent::Deploy(deploy) = &request.intent {
+        deploy.check_names(state, actor, request)?;
     }
     let is_tied = state.format().checks_releases() || needs_newest_format(state, actor, request)?;
     let command = to_command(state, request, is_tied.then(|| Basis::of(state, environment)))?;

@@ -142,6 +142,7 @@ impl DeployJob {
             spec: codec::encode(&self.file.spec).into(),
             accept: self.accepted.clone(),
             production_domains: self.file.production_domains.clone(),
+            declared_environments: self.file.environments.iter().cloned().collect(),
             ..DeployRequest::default()
         }
     }

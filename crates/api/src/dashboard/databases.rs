@@ -90,6 +90,7 @@ pub(super) async fn create(
         replace: fields.is_set("replace"),
         engine: fields.get("engine").to_owned(),
         cache: fields.is_set("cache"),
+        declared: None,
         restore_from: fields.get("origin").to_owned(),
         restore_to_ms: parse_field(&fields, "time")?.map(to_millis).transpose()?,
     };

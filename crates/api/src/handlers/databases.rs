@@ -28,6 +28,7 @@ use super::deployments::bundles;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
+use crate::handlers::projects::names;
 use crate::limits;
 use crate::result::ApiResult;
 use crate::transfer::IncomingArtifact;
@@ -78,6 +79,7 @@ pub(crate) async fn create(
         restore_to_ms,
         engine,
         cache,
+        declared,
     } = request;
     limits::check_text_length("the database to restore", &restore_from)?;
     if !restore_from.is_empty() {
@@ -90,11 +92,15 @@ pub(crate) async fn create(
         name => DatabaseEngine::parse(name)
             .ok_or_else(|| Status::invalid_argument("the engine must be `postgres` or `valkey`"))?,
     };
+    let link = link.map(|link| to_link(context, &caller, link, engine, replace)).transpose()?;
+    if let Some(NewLink { project, environment, .. }) = &link {
+        names::check_new(context, &caller, (project, environment), declared.unwrap_or_default()).await?;
+    }
     let new = NewDatabase {
         engine,
         is_cache: cache,
         changes: to_changes(options.unwrap_or_default())?,
-        link: link.map(|link| to_link(context, &caller, link, engine, replace)).transpose()?,
+        link,
         origin: (!restore_from.is_empty()).then_some((restore_from, restore_to_ms)),
         secret: Redacted(hex::encode(rand::random::<[u8; 32]>())),
         context: store_build_context(context, &caller, engine).await?,

@@ -3,6 +3,7 @@
 pub(crate) mod environments;
 pub(crate) mod jobs;
 pub(crate) mod lifecycle;
+pub(crate) mod names;
 pub(crate) mod previews;
 pub(crate) mod pushes;
 pub(crate) mod repositories;

@@ -79,6 +79,7 @@ table! {
     get "/status" status query StatusRequest => StatusResponse, "projects", "Show the status of each environment";
     get "/projects" list_projects query ListProjectsRequest => ListProjectsResponse, "projects", "List projects";
     post "/projects" create_project body CreateProjectRequest => CreateProjectResponse, "projects", "Create a project";
+    put "/projects/{project}/environments/{environment}" create_environment body CreateEnvironmentRequest => CreateEnvironmentResponse, "projects", "Create an environment without a release, and its project if needed";
     post "/projects/{project}/environments/{environment}/rollback" rollback body RollbackRequest => Accepted, "deployments", "Roll back to the release of an earlier deployment";
     post "/projects/{project}/environments/{environment}/rollback/preview" compare_rollback body RollbackRequest => Comparison, "deployments", "Show what a rollback would change";
     post "/projects/{project}/environments/{environment}/restart" restart body RestartRequest => Accepted, "deployments", "Replace all instances with the newest accepted code, and the current settings and variables";

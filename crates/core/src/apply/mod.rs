@@ -104,6 +104,9 @@ pub(crate) struct ApplyContext<'a> {
 impl ApplyContext<'_> {
     fn run(&mut self, command: &Command) -> ApplyResult {
         self.check_database_guard(command)?;
+        if self.format.checks_releases() {
+            crate::names::check_existing(self.state, self.actor, command)?;
+        }
         // Check the size limits again, because the API's check cannot see requests that other nodes accepted
         // at the same time.
         if self.format.limits_growth() {
@@ -127,6 +130,9 @@ impl ApplyContext<'_> {
             Command::CreateToken(token) => self.create_token(token),
             Command::Access(access) => self.apply_access(access),
             Command::CreateProject { name } => self.create_project(name),
+            Command::CreateEnvironment { project, environment } => {
+                self.create_environment(project, environment)
+            }
             Command::Deploy {
                 project,
                 environment,

@@ -92,7 +92,9 @@ fn row(command: &Command) -> Row<'_> {
         | Command::SetMaintenance { project, .. }
         | Command::AddDomain { project, .. } => (FIRST_FORMAT, Stale, ByKey, Application(project)),
         Command::Redeploy { deployment, .. } => (FIRST_FORMAT, Stale, ByKey, Guard::Deployment(*deployment)),
-        Command::Restart { project, .. } => (FORMAT_0_18, Stale, ByKey, Application(project)),
+        Command::Restart { project, .. } | Command::CreateEnvironment { project, .. } => {
+            (FORMAT_0_18, Stale, ByKey, Application(project))
+        }
         Command::SetSettings(change) => (FIRST_FORMAT, Valid, ByKey, Application(&change.project)),
         Command::SetSecrets(change) => (SECRETS_FORMAT, Stale, ByKey, Application(&change.project)),
         Command::Init { .. }

@@ -1,8 +1,11 @@
 //! Completes a request to deploy. What the request does not give stays as it is.
 
+use std::collections::BTreeSet;
+
 use super::{Request, newest_release};
 use crate::command::{Basis, Command, Rejection};
 use crate::model::{ClusterState, Commit, Millis, Origin, Release, RouteRules, Source, Spec};
+use crate::names::{self, Declared};
 
 #[derive(Clone, Debug, Default)]
 pub struct Deploy {
@@ -15,6 +18,8 @@ pub struct Deploy {
     pub port: Option<u16>,
     /// The top-level domains of `temps.toml`, if the client has left them out because they belong to production.
     pub production_domains: Vec<String>,
+    /// The environments that `temps.toml` names.
+    pub declared_environments: BTreeSet<String>,
     pub supersede: bool,
     pub no_rollback: bool,
     pub upload_time: Option<Millis>,
@@ -33,6 +38,22 @@ pub enum GivenSettings {
 }
 
 impl Deploy {
+    /// Refuses to create a near miss of another name, or to ignore a part of `temps.toml` because of one.
+    pub(super) fn check_names(
+        &self,
+        state: &ClusterState,
+        actor: &str,
+        request: &Request,
+    ) -> Result<(), Rejection> {
+        let declared = Declared {
+            project: self.origin().and_then(|origin| origin.project.clone()),
+            environments: self.declared_environments.clone(),
+        };
+        let is_preview = self.given_spec().is_some_and(|spec| spec.preview.is_some());
+        let environment = (!is_preview).then_some(request.environment.as_str());
+        names::check_new(state, actor, (&request.project, environment), &declared)
+    }
+
     pub(super) fn to_command(
         &self,
         state: &ClusterState,

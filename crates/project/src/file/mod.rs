@@ -49,7 +49,8 @@ pub use container::read_files;
 pub use preview::PreviewSettings;
 pub use problem::{FileError, Problem};
 pub use push::{PathFilter, PushRules};
-pub use schema::{closest_match, json_schema};
+pub use schema::json_schema;
+pub use temps_core::names::closest_match;
 pub use view::FileView;
 
 pub const NAME: &str = "temps.toml";
@@ -74,6 +75,8 @@ instances = 2
 pub struct ProjectFile {
     /// `[project] name`, if set.
     pub project: Option<String>,
+    /// The environments that have a section, or that `[push]` lists.
+    pub environments: BTreeSet<String>,
     pub build: BuildRules,
     /// The specification to deploy.
     pub spec: Spec,

@@ -87,8 +87,11 @@ pub(super) fn resolve(
     }
     if problems.0.is_empty() {
         let sets = |setting| settings::find_setting(document, setting).is_some();
+        let sections = raw.environments.keys().map(Spanned::get_ref);
+        let branches = push.branches.values().filter(|_| !push.uses_default_branches);
         Ok(ProjectFile {
             project,
+            environments: sections.chain(branches).chain(push.tags.values()).cloned().collect(),
             build,
             spec,
             push,

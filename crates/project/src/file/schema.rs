@@ -11,6 +11,7 @@ mod tests;
 
 use std::sync::LazyLock;
 
+use temps_core::names::closest_match;
 use toml::de::{DeTable, DeValue};
 
 use super::problem::Problem;
@@ -136,19 +137,6 @@ fn suggest_key(name: &str, keys: &'static [Key]) -> String {
         known_keys().collect::<Vec<_>>().join(", "),
         env!("CARGO_PKG_VERSION")
     )
-}
-
-/// Returns the entry of `candidates` that is most similar to `word`, or `None` if no entry is similar enough.
-#[must_use]
-pub fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    const MAX_COMPARED_BYTES: usize = 64;
-    let distance = |candidate: &&str| strsim::damerau_levenshtein(word, candidate);
-    let max_distance = 1 + word.chars().count() / 3;
-    // Skip long words, because the cost of an edit distance grows with the product of the lengths.
-    candidates
-        .filter(|candidate| word.len().max(candidate.len()) <= MAX_COMPARED_BYTES)
-        .min_by_key(distance)
-        .filter(|candidate| distance(candidate) <= max_distance)
 }
 
 /// Returns the headers of the sections that contain a key with this name.

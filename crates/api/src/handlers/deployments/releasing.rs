@@ -186,6 +186,7 @@ async fn check_source(context: &ApiContext, caller: &Caller, request: &Request) 
 pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
     limits::check_environment(&request.project, &request.environment)?;
     limits::check_names("domain", request.production_domains.iter())?;
+    limits::check_names("environment name", request.declared_environments.iter())?;
     let source =
         (!request.source.is_empty()).then(|| validate::decode_source(&request.source)).transpose()?;
     let spec = (!request.spec.is_empty()).then(|| validate::decode_spec(&request.spec)).transpose()?;
@@ -206,6 +207,7 @@ pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
         }),
         port: port.transpose()?,
         production_domains: request.production_domains,
+        declared_environments: request.declared_environments.into_iter().collect(),
         supersede: request.supersede,
         no_rollback: request.no_rollback,
         upload_time: request.upload_ms.map(|ms| ms.min(MAX_UPLOAD_MS)),

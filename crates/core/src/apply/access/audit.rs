@@ -198,6 +198,9 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         Command::SetAcme { acme: None, .. } => cluster_action("acme off", String::new()),
         Command::SetAcme { acme: Some(acme), .. } => cluster_action("acme set", url_host(&acme.directory)),
         Command::CreateProject { name } => project_action("project create", name, name.clone()),
+        Command::CreateEnvironment { project, environment } => {
+            project_action("environment create", project, target_label(project, environment))
+        }
         Command::Deploy { project, environment, no_rollback, .. } => {
             let suffix = if *no_rollback { NO_ROLLBACK } else { "" };
             project_action("deploy", project, target_label(project, environment) + suffix)

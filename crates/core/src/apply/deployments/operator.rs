@@ -27,6 +27,17 @@ impl ApplyContext<'_> {
         Ok(Outcome::Done(Resource::Project(self.ensure_project(name))))
     }
 
+    pub(in crate::apply) fn create_environment(&mut self, project: &str, name: &str) -> ApplyResult {
+        validate::name("project", project)?;
+        validate::name("environment", name)?;
+        self.check_not_removing(project, name)?;
+        if self.state.environment(project, name).is_some() {
+            return unchanged();
+        }
+        self.ensure_environment(project, name);
+        done()
+    }
+
     fn ensure_project(&mut self, name: &str) -> ProjectId {
         if let Some(existing) = self.state.project(name) {
             return existing.id;

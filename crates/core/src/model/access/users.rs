@@ -26,7 +26,7 @@ pub const SESSION_COOKIE: &str = "__Host-temps";
 pub enum Grant {
     /// One role for the whole cluster.
     Global(Role),
-    /// Roles for individual projects, by project name. A project may be listed before it exists.
+    /// Roles for individual projects, by project name. A project stays listed after its removal.
     Projects(BTreeMap<String, Role>),
 }
 
