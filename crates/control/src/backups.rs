@@ -46,6 +46,13 @@ impl BackupSaver {
         for (name, destination) in backups::due(&state, now, wall_clock()) {
             let save_future = tokio::time::timeout(SAVE_TIMEOUT, self.save(destination));
             let outcome = save_future.await.unwrap_or_else(|_| Err("the backup timed out".to_owned()));
+            // The outcome says nothing about settings that were given while the backup was being saved.
+            let is_unchanged = |current: &BackupDestination| {
+                (&current.target, current.is_write_only) == (&destination.target, destination.is_write_only)
+            };
+            if !self.ledger.state().backup_destinations.get(name).is_some_and(is_unchanged) {
+                continue;
+            }
             match &outcome {
                 Ok(saved) => {
                     info!(destination = name, file = saved.file, bytes = saved.bytes, "backup saved")

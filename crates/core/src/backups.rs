@@ -3,6 +3,7 @@
 pub mod exposure;
 pub mod images;
 pub mod status;
+pub mod usage;
 
 use std::cell::LazyCell;
 
@@ -26,6 +27,30 @@ const MIN_SPACING: Millis = 2_000;
 #[must_use]
 pub fn default_destination(state: &ClusterState) -> Option<&String> {
     state.backup_destinations.iter().find(|(_, destination)| destination.is_default).map(|(name, _)| name)
+}
+
+/// Returns the working destination that was added first, among those that `is_suitable` accepts.
+pub(crate) fn first_working(
+    state: &ClusterState,
+    is_suitable: impl Fn(&BackupDestination) -> bool,
+) -> Option<&String> {
+    let working = state.backup_destinations.iter().filter(|(_, d)| d.is_working() && is_suitable(d));
+    working.min_by_key(|(_, destination)| destination.located_at).map(|(name, _)| name)
+}
+
+/// Returns the destination for databases that name none: the default, or the first bucket if the default
+/// cannot hold databases. Returns `None` while that destination does not work.
+pub(crate) fn destination_for_databases(state: &ClusterState) -> Option<&String> {
+    if recovery::is_rehearsal(state) {
+        return None;
+    }
+    let holds_databases = |destination: &BackupDestination| destination.target.holds_databases();
+    let default = state.backup_destinations.iter().find(|(_, d)| d.is_default && holds_databases(d));
+    match default {
+        _ if !state.format().protects_by_default() => default.map(|(name, _)| name),
+        Some((name, destination)) => destination.is_working().then_some(name),
+        None => first_working(state, holds_databases),
+    }
 }
 
 /// Lists the databases, volumes and releases that can be restored through a backup of this state. Returns

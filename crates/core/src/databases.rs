@@ -1,5 +1,6 @@
 //! Queries about managed databases, derived from their records. See docs/design/databases.md.
 
+mod backup_move;
 pub mod copies;
 pub(crate) mod failover;
 pub mod health;

@@ -4,8 +4,9 @@ pub mod key;
 pub mod prepare;
 
 use crate::model::{
-    BackupPlace, BackupRules, ClusterState, CronSchedule, Environment, EnvironmentId, Instance, Millis, Node,
-    NodeId, NodeStatus, Phase, TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet, VolumeTask,
+    BackupPlace, BackupRules, ClusterState, CronSchedule, DAY, Environment, EnvironmentId, Instance, Millis,
+    Node, NodeId, NodeStatus, Phase, TaskFailure, TaskKind, TaskStage, Volume, VolumeBackup, VolumeSet,
+    VolumeTask,
 };
 use crate::{backups, recovery, text};
 
@@ -129,6 +130,17 @@ pub fn first_backup_at(state: &ClusterState, set: &VolumeSet) -> Option<Millis> 
     releases.map(|release| release.created_at.saturating_add(FIRST_BACKUP_DELAY)).min()
 }
 
+/// Returns the node that gets a scheduled backup instead of the default destination, so that the volumes still
+/// have a backup a day while that destination keeps failing. Every other retry still goes to the destination.
+pub(crate) fn fallback_node(state: &ClusterState, set: &VolumeSet, wall_now: Millis) -> Option<NodeId> {
+    let live = state.live_release(state.environments.get(&set.id)?)?;
+    let has_chosen = live.spec.backup.as_ref().is_some_and(|rules| rules.to.is_some());
+    let is_failing = set.backup_failures.as_ref().is_some_and(|series| series.count.is_multiple_of(2));
+    let is_stale = set.backups.first().is_none_or(|b| wall_now.saturating_sub(b.snapshot.taken_at) >= DAY);
+    let own_node = node_of(state, set).filter(|_| !has_chosen && is_failing && is_stale)?;
+    Some(prepare::backup_node(state, set, own_node))
+}
+
 fn was_cancelled(set: &VolumeSet) -> bool {
     set.history.first().is_some_and(|task| task.failure == Some(TaskFailure::Cancelled))
 }
@@ -229,20 +241,11 @@ pub fn risks(state: &ClusterState, environment: &Environment) -> Vec<String> {
     };
     let mut warnings: Vec<_> =
         set.current().filter(|volume| volume.is_missing).map(describe_missing).collect();
-    let spec = state.live_release(environment).map(|release| &release.spec);
     let is_working = rules(state, set).enabled && set.backup_failures.is_none();
     let is_on_own_node =
         set.backups.first().map(|b| &b.place) == environment.volume_node.map(BackupPlace::Node).as_ref();
-    if set.is_adopted && !set.preview && spec.is_some_and(|s| !s.volumes.is_empty() && s.backup.is_none()) {
-        warnings.push(
-            "its volumes have no scheduled backups. Add the line `[backup]` to temps.toml and deploy; each backup pauses the application for a few seconds"
-                .to_owned(),
-        );
-    } else if is_working && is_on_own_node && !set.backups.is_empty() && !is_backup_urgent(state, set) {
-        warnings.push(
-            "its volumes are backed up on their own machine only. Add a node, or set `to` under [backup] to a destination of `temps backups`"
-                .to_owned(),
-        );
+    if is_working && is_on_own_node && !set.backups.is_empty() && !is_backup_urgent(state, set) {
+        warnings.push("its volumes are backed up on their own machine only. See `temps backups`".to_owned());
     }
     warnings
 }

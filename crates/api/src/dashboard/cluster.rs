@@ -64,29 +64,33 @@ pub(super) async fn cluster_page(session: Session) -> PageResult {
     })
 }
 
-/// Adds or removes a backup destination, or starts a backup.
+/// Adds, changes or removes a backup destination, or saves a backup.
 pub(super) async fn update_backups(State(context): State<ApiContext>, form: PostedForm) -> PageResult {
     let PostedForm { session, fields } = form;
     let field = |name: &str| fields.get(name).to_owned();
     let (caller, name) = (session.caller, field("name"));
+    let accept = Vec::from_iter(fields.is_set("abandon").then(|| format!("abandon:{name}")));
     match fields.get("act") {
         "run" => Operations::run_backup(&context, caller, RunBackupRequest { name }).await?,
         "protect" => Operations::protect_data(&context, caller, ProtectDataRequest { name }).await?,
         "remove" => {
-            Operations::remove_backup_place(&context, caller, RemoveBackupPlaceRequest { name }).await?
+            Operations::remove_backup_place(&context, caller, RemoveBackupPlaceRequest { name, accept })
+                .await?
         }
         _ => {
-            let interval_ms = duration::parse(fields.get("every"))
+            let every = Some(fields.get("every")).filter(|text| !text.is_empty());
+            let interval_ms = (every.map(duration::parse).transpose())
                 .map_err(|error| Status::invalid_argument(format!("invalid backup interval: {error}")))?;
             let request = AddBackupPlaceRequest {
                 name,
                 to: field("to"),
-                every_ms: interval_ms,
+                every_ms: interval_ms.unwrap_or_default(),
                 endpoint: field("endpoint"),
                 region: field("region"),
                 access_key: field("access_key"),
                 secret_key: fields.raw("secret_key").trim().to_owned(),
-                is_write_only: fields.is_set("write_only"),
+                is_write_only: fields.get("write_only").parse().ok(),
+                accept,
             };
             Operations::add_backup_place(&context, caller, request).await?
         }

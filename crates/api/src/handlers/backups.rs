@@ -1,5 +1,6 @@
 //! Handlers for setting the recovery key and for downloading backups, which are encrypted with that key.
 
+mod attempt;
 pub(crate) mod backup_destinations;
 mod recovery;
 

@@ -15,7 +15,7 @@ use temps_identity::recovery::RecoverySecret;
 use temps_project::text_file;
 use temps_wire::backup::{Backup, BackupSummary};
 
-pub(super) use self::destinations::{BucketArgs, make_default, note_bucket_in_endpoint};
+pub(super) use self::destinations::{BucketArgs, note_bucket_in_endpoint};
 pub use self::recover::{RecoverArgs, RecoveryRequest, recover};
 pub(super) use self::save::download;
 pub use self::search::{BackupSearch, Destination, FoundBackup};
@@ -42,33 +42,35 @@ enum BackupsCommand {
         /// Output file; - for stdout
         file: PathBuf,
     },
-    /// Schedule backups to an S3 bucket or a directory
+    /// Back up everything to an S3 bucket or a directory, or change a destination
     Add(Box<destinations::AddArgs>),
-    /// Make a destination the default for backups of all existing and future volumes, databases and images
+    /// Make another destination the default for volumes, images and new databases
     #[command(
-        after_help = "Volumes and databases that name another destination keep it. The key of a bucket must be allowed to read,\n\
-        list, write and delete. Databases need a bucket with an https:// endpoint.\n\nExample:\n  temps backups protect offsite"
+        after_help = "The first destination that works is the default without this command. Volumes and databases that name\n\
+        a destination keep it. The key of a bucket must be allowed to read, list, write and delete.\n\n\
+        Example:\n  temps backups protect offsite"
     )]
+    #[command(arg = ConfirmArgs::ignored())]
     Protect {
         /// The destination name
         name: String,
-        #[command(flatten)]
-        consent: ConfirmArgs,
     },
     /// List backup destinations, and the data that a failure would lose right now (the default)
     #[command(visible_alias = "ls")]
     List,
-    /// Save a backup to a destination now
+    /// Save a backup to a destination now, and wait for the result
     Run {
         /// The destination name
         name: String,
     },
-    /// Remove a backup destination; existing backups are kept
+    /// Remove a backup destination that nothing uses; existing backups are kept
     #[command(visible_alias = "remove")]
     #[command(arg = ConfirmArgs::ignored())]
     Rm {
         /// The destination name
         name: String,
+        #[command(flatten)]
+        abandon: destinations::AbandonArgs,
     },
     /// Check that a backup is intact and belongs to the same cluster as the recovery key, and show its
     /// contents
@@ -88,10 +90,10 @@ pub(super) async fn run(console: &mut Console, args: BackupsArgs) -> Result<Code
     match args.command.unwrap_or(BackupsCommand::List) {
         BackupsCommand::Save { file } => save::run(console, &file).await,
         BackupsCommand::Add(args) => destinations::add(console, *args).await,
-        BackupsCommand::Protect { name, consent } => destinations::protect(console, name, consent).await,
+        BackupsCommand::Protect { name } => destinations::protect(console, name).await,
         BackupsCommand::List => destinations::list(console).await,
         BackupsCommand::Run { name } => destinations::run(console, name).await,
-        BackupsCommand::Rm { name } => destinations::remove(console, name).await,
+        BackupsCommand::Rm { name, abandon } => destinations::remove(console, name, abandon).await,
         BackupsCommand::Check { file, key_file } => check(console, &file, &key_file),
     }
 }

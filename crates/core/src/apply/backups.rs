@@ -5,7 +5,7 @@ pub(super) mod recovery;
 use std::sync::Arc;
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
-use crate::backups::{has_data, images};
+use crate::backups::{self, has_data, images};
 use crate::command::{BackupCommand, ImageReport, Rejection};
 use crate::model::{
     BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, OffsiteImages, SavedBackup,
@@ -24,6 +24,23 @@ const MAX_FIELD_BYTES: usize = 1_024;
 impl ApplyContext<'_> {
     pub(super) fn apply_backups(&mut self, request: &BackupCommand) -> ApplyResult {
         crate::recovery::check_may_back_up(self.state).map_err(|reason| Rejection::Conflict { reason })?;
+        let outcome = self.change_destinations(request)?;
+        if self.format.protects_by_default() {
+            self.choose_default_destination();
+        }
+        Ok(outcome)
+    }
+
+    /// Makes the first working destination the default, unless there is one.
+    pub(crate) fn choose_default_destination(&mut self) {
+        if backups::default_destination(self.state).is_none()
+            && let Some(name) = backups::first_working(self.state, |_| true).cloned()
+        {
+            self.state.backup_destinations.entry(name).and_modify(|d| d.is_default = true);
+        }
+    }
+
+    fn change_destinations(&mut self, request: &BackupCommand) -> ApplyResult {
         match request {
             BackupCommand::AddDestination { name, target, interval, is_write_only } => {
                 self.add_destination(name, target, *interval, *is_write_only)
@@ -40,6 +57,7 @@ impl ApplyContext<'_> {
                 if !destination.images.saved.is_empty() {
                     destination.images.check_request = self.index;
                 }
+                self.retry_backup_moves();
                 done()
             }
             BackupCommand::Protect { name } => self.protect(name),
@@ -89,9 +107,11 @@ impl ApplyContext<'_> {
             return unchanged();
         }
         let is_default = existing.is_some_and(|destination| destination.is_default);
-        let (located_at, images) = match existing
-            .filter(|destination| destination.target.has_same_location(target))
-        {
+        let unmoved = existing.filter(|destination| destination.target.has_same_location(target));
+        let (last, failure) = (unmoved.filter(|_| self.format.protects_by_default()))
+            .map(|destination| (destination.last.clone(), destination.failure.clone()))
+            .unwrap_or_default();
+        let (located_at, images) = match unmoved {
             Some(destination) => (destination.located_at, destination.images.clone()),
             None => {
                 (self.format.records_backup_contents().then_some(self.wall_time), OffsiteImages::default())
@@ -105,14 +125,15 @@ impl ApplyContext<'_> {
             interval,
             created_by,
             due_at,
-            last: None,
-            failure: None,
+            last,
+            failure,
             is_default,
             is_write_only,
             located_at,
             images,
         };
         self.state.backup_destinations.insert(name.to_owned(), destination);
+        self.retry_backup_moves();
         done()
     }
 
@@ -131,7 +152,7 @@ impl ApplyContext<'_> {
         if destination.last.as_ref().is_some_and(|backup| backup.is_write_only) {
             return Err(Rejection::Conflict {
                 reason: format!(
-                    "{name} takes backups of the cluster, but is write-only. Volumes, databases and images need a key that may read, list, write and delete: repeat `temps backups add` with such a key and without --write-only, or extend its permissions and run `temps backups run {name}`"
+                    "{name} takes backups of the cluster, but is write-only. Volumes, databases and images need a key that may read, list, write and delete: run `temps backups add {name} --write-only=false` with such a key"
                 ),
             });
         }
@@ -139,7 +160,8 @@ impl ApplyContext<'_> {
         for (other, destination) in &mut self.state.backup_destinations {
             destination.is_default = other == name;
         }
-        if self.move_database_backups(name) || !was_default { done() } else { unchanged() }
+        let has_moved = !self.format.protects_by_default() && self.move_database_backups(name);
+        if has_moved || !was_default { done() } else { unchanged() }
     }
 
     fn record_backup_attempt(&mut self, name: &str, outcome: Result<&SavedBackup, &String>) -> ApplyResult {
@@ -170,6 +192,7 @@ impl ApplyContext<'_> {
         let mut record = destination.ok_or_else(|| unknown_destination(name))?.images.clone();
         let saved = Arc::make_mut(&mut record.saved);
         if matches!(report, ImageReport::Finished { .. }) {
+            record.last_attempt = if self.format.protects_by_default() { self.index } else { 0 };
             // Convert the time of the last backup from the wall clock to the cluster clock. The result may be
             // too early, because the cluster clock stops while there is no leader. That is safe: it only
             // keeps images for longer.

@@ -1,5 +1,6 @@
 //! Users' requests about managed databases.
 
+mod backup_move;
 mod create;
 mod guard;
 mod links;

@@ -1,12 +1,14 @@
 //! Computes which data would be lost if one machine, or all machines, failed now.
 
 use super::{
-    default_destination, images, is_application, is_permanent, is_stored_in, opens_database, opens_volumes,
-    saved_contents,
+    destination_for_databases, images, is_application, is_permanent, is_stored_in, opens_database,
+    opens_volumes, saved_contents,
 };
 use crate::container_data::{self, DataAtRisk};
 use crate::databases::{self, DatabaseView};
-use crate::model::{BackupPlace, ClusterState, DatabasePart, Environment, Millis, VolumeBackup, VolumeSet};
+use crate::model::{
+    BackupMove, BackupPlace, ClusterState, DatabasePart, Environment, Millis, VolumeBackup, VolumeSet,
+};
 use crate::nodes::drain::{display_name, releases_only_on};
 use crate::volumes;
 use crate::workload::Workload;
@@ -41,7 +43,25 @@ pub struct Exposure {
     pub one_machine: Loss,
     pub all_machines: Loss,
     /// Advice on protecting the data. Set only if losing every machine would lose all of the data.
-    pub advice: Option<String>,
+    pub advice: Option<Advice>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advice {
+    pub text: String,
+    /// Whether the data stays unprotected until a user acts. It is false while Temps works on the first backup,
+    /// which becomes a problem when it fails or is overdue, and if a user has turned the protection off.
+    pub is_needed: bool,
+}
+
+impl Advice {
+    fn needed(text: impl Into<String>) -> Self {
+        Self { text: text.into(), is_needed: true }
+    }
+
+    fn optional(text: impl Into<String>) -> Self {
+        Self { text: text.into(), is_needed: false }
+    }
 }
 
 /// Lists all permanent data. Previews and their databases are left out.
@@ -96,7 +116,7 @@ fn of_images(state: &ClusterState) -> Vec<Exposure> {
     let endangered: Vec<_> =
         single_copies.filter_map(|id| Some(state.releases.get(&id)?.environment)).collect();
     let loss = |is_lost| if is_lost { Loss::Everything } else { Loss::Nothing };
-    let row = |subject: String, environments: &[&Environment], advice: Option<String>| Exposure {
+    let row = |subject: String, environments: &[&Environment], advice: Option<Advice>| Exposure {
         kind: DataKind::Images,
         subject,
         one_machine: loss(environments.iter().any(|e| endangered.contains(&e.id))),
@@ -105,9 +125,9 @@ fn of_images(state: &ClusterState) -> Vec<Exposure> {
     };
     let advice = |environment: &Environment| match images::destinations_of(state, environment).first() {
         _ if state.live_release(environment).is_some_and(|release| state.has_lost_artifact(release.id)) => {
-            "deploy again, because no node has the image".to_owned()
+            Advice::needed("deploy again, because no node has the image")
         }
-        Some(name) => format!("wait for the upload to {name}"),
+        Some(name) => Advice::optional(format!("wait for the upload to {name}")),
         None => protection_advice(state),
     };
     let (saved, unsaved): (Vec<_>, Vec<_>) = (state.environments.values())
@@ -147,16 +167,16 @@ fn of_volumes(state: &ClusterState, set: &VolumeSet) -> Exposure {
             awaited_cluster_backup(state, &name)
         }
         Some(_) if rules.enabled => {
-            format!("wait for the next backup, or run `temps volumes backup {flags}`")
+            Advice::optional(format!("wait for the next backup, or run `temps volumes backup {flags}`"))
         }
         Some(_) if !set.current().any(|volume| volumes::is_in_use(state, set, volume)) => {
-            format!(
+            Advice::needed(format!(
                 "no release mounts them; run `temps volumes backup {flags}`, or delete them with `temps volumes rm`"
-            )
+            ))
         }
-        Some(_) => {
-            format!("set `enabled = true` under [backup] and deploy, or run `temps volumes backup {flags}`")
-        }
+        Some(_) => Advice::optional(format!(
+            "set `enabled = true` under [backup] and deploy, or run `temps volumes backup {flags}`"
+        )),
     };
     Exposure {
         kind: DataKind::Volumes,
@@ -189,11 +209,8 @@ fn of_database(view: DatabaseView<'_>) -> Exposure {
         || Some(view.unreplaced_repository()?.archive.until).max(database.origin.as_ref()?.target);
     let advice = match &database.settings.destination {
         Some(destination) if archived_until.is_some() => awaited_cluster_backup(state, destination),
-        Some(_) => format!("wait for its first backup; see `temps databases show {name}`"),
-        None if default_destination(state).is_none() => protection_advice(state),
-        None => format!(
-            "run `temps databases update {name} --backups-to NAME` with a bucket that has an https:// endpoint"
-        ),
+        Some(_) => Advice::optional(format!("wait for its first backup; see `temps databases show {name}`")),
+        None => advice_for_backups_in_cluster(view),
     };
     Exposure {
         kind: DataKind::Database,
@@ -206,24 +223,59 @@ fn of_database(view: DatabaseView<'_>) -> Exposure {
     }
 }
 
+fn advice_for_backups_in_cluster(view: DatabaseView<'_>) -> Advice {
+    let (state, name) = (view.state, &view.database.name);
+    if let Some(destination) = view.awaited_destination() {
+        return Advice::optional(format!("wait until its backups have moved to {destination}"));
+    }
+    let bucket = destination_for_databases(state).map_or("NAME", String::as_str);
+    let update = format!("run `temps databases update {name} --backups-to {bucket}`");
+    match &view.store.backup_move {
+        _ if view.database.settings.keeps_backups_in_cluster => Advice::optional(update),
+        Some(BackupMove::Failed { reason }) => Advice::needed(format!(
+            "make the bucket work for the database's containers, and run `temps backups run {bucket}`. Its backups have returned to the cluster, because {}",
+            reason.as_deref().unwrap_or("its WAL could not be archived in the bucket")
+        )),
+        _ if destination_for_databases(state).is_some() => Advice::needed(update),
+        _ if state.backup_destinations.values().all(|d| d.target.holds_databases()) => {
+            protection_advice(state)
+        }
+        _ => Advice::needed("add a bucket that has an https:// endpoint with `temps backups add`"),
+    }
+}
+
 fn of_containers(DataAtRisk { subject, advice }: DataAtRisk) -> Exposure {
     let (one_machine, all_machines) = (Loss::Everything, Loss::Everything);
-    Exposure { kind: DataKind::Containers, subject, one_machine, all_machines, advice: Some(advice) }
+    let advice = Some(Advice::needed(advice));
+    Exposure { kind: DataKind::Containers, subject, one_machine, all_machines, advice }
 }
 
-fn first_steps(state: &ClusterState) -> String {
-    let key = if state.recovery_key.is_none() { "`temps cluster recovery-key`, " } else { "" };
-    format!("run {key}`temps backups add` and `temps backups protect`")
+fn first_steps(state: &ClusterState) -> Advice {
+    let key = if state.recovery_key.is_none() { "`temps cluster recovery-key` and " } else { "" };
+    Advice::needed(format!("run {key}`temps backups add`"))
 }
 
-fn protection_advice(state: &ClusterState) -> String {
-    let name = state.backup_destinations.keys().next();
-    name.map_or_else(|| first_steps(state), |name| format!("run `temps backups protect {name}`"))
-}
-
-fn awaited_cluster_backup(state: &ClusterState, destination: &str) -> String {
-    if !state.format().records_backup_contents() {
-        return "run `temps cluster upgrade`, so that Temps records which keys its backups have".to_owned();
+/// Says how to get a working destination.
+fn protection_advice(state: &ClusterState) -> Advice {
+    let readable = state.backup_destinations.iter().find(|(_, destination)| !destination.is_write_only);
+    match readable {
+        None if state.backup_destinations.is_empty() => first_steps(state),
+        None => Advice::needed("add a destination that is not write-only with `temps backups add`"),
+        Some(_) if !state.format().protects_by_default() => Advice::needed("run `temps cluster upgrade`"),
+        Some((name, destination)) if destination.last.is_none() && destination.failure.is_none() => {
+            awaited_cluster_backup(state, name)
+        }
+        Some((name, _)) => Advice::needed(format!("repair {name}, and run `temps backups run {name}`")),
     }
-    format!("wait for the cluster's backup to {destination}, or run `temps backups run {destination}`")
+}
+
+fn awaited_cluster_backup(state: &ClusterState, destination: &str) -> Advice {
+    if !state.format().records_backup_contents() {
+        return Advice::needed(
+            "run `temps cluster upgrade`, so that Temps records which keys its backups have",
+        );
+    }
+    Advice::optional(format!(
+        "wait for the cluster's backup to {destination}, or run `temps backups run {destination}`"
+    ))
 }

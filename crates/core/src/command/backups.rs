@@ -23,7 +23,7 @@ pub enum BackupCommand {
     RemoveDestination { name: String },
     /// Saves a backup to a destination as soon as possible.
     SaveNow { name: String },
-    /// Makes a destination the default. Databases that keep their backups in the cluster switch to it.
+    /// Makes a destination the default.
     Protect { name: String },
     /// Records the result of the leader's backup attempt.
     #[serde(rename = "tried")]

@@ -135,6 +135,10 @@ pub enum DatabaseStep {
     AdvanceSwitch,
     AbortSwitch,
     SetProblems(Vec<OpenProblem>),
+    /// Moves the backups from the cluster to the destination that protects databases.
+    MoveBackups,
+    /// Undoes `MoveBackups`, because the destination did not get a restorable backup.
+    ReturnBackups,
 }
 
 impl DatabaseRequest {

@@ -210,15 +210,12 @@ impl DatabaseView<'_> {
     #[must_use]
     pub fn risks(self) -> Vec<String> {
         let settings = &self.database.settings;
-        let name = &self.database.name;
         let mut risks = Vec::from_iter(self.memory_risk());
         if self.database.serves_previews == Some(true) || crate::recovery::is_rehearsal(self.state) {
             return risks;
         }
         if settings.destination.is_none() && !settings.is_cache {
-            risks.push(format!(
-                "has its backups on one machine of the cluster only. Add a bucket with `temps backups add`, then run `temps databases update {name} --backups-to NAME`"
-            ));
+            risks.push("has its backups on one machine of the cluster only. See `temps backups`".to_owned());
         }
         if let Some(destination) = &settings.destination
             && self.state.format().records_backup_contents()

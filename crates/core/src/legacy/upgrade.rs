@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::ApplyContext;
+use crate::backups;
 use crate::model::{DeploymentGroup, MILLION, Millis, Phase, ReleaseVerdict, TargetChange};
 use crate::routing::address;
 use crate::routing::domains::DomainOwners;
@@ -30,6 +31,26 @@ impl ApplyContext<'_> {
             let ids: Vec<_> = self.state.tls.certificates.keys().copied().collect();
             self.share_with_covered_environments(&ids);
         }
+        if is_new(LogFormat::protects_by_default) {
+            self.protect_existing_data();
+        }
+    }
+
+    /// Backs up the data of a cluster from before log format 23 like that of a new one.
+    fn protect_existing_data(&mut self) {
+        // With a default bucket, a database has its backups in the cluster only because a user chose that.
+        if self.state.backup_destinations.values().any(|d| d.is_default && d.target.holds_databases()) {
+            self.state.databases.update_where(
+                |database| database.settings.destination.is_none() && backups::is_permanent(database),
+                |database| database.settings.keeps_backups_in_cluster = true,
+            );
+        }
+        self.choose_default_destination();
+        let now = self.wall_time;
+        self.state.volumes.update_where(
+            |set| set.is_adopted,
+            |set| (set.is_adopted, set.handled_until) = (false, set.handled_until.max(now)),
+        );
     }
 
     /// Creates the records of volumes that were created before the log had such records.

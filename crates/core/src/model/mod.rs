@@ -43,8 +43,8 @@ pub use databases::migration::{
     CommandBaseline, MigrationChecks, MigrationOutcome, MigrationReport, MigrationStage, RehearsalAttempt,
 };
 pub use databases::store::{
-    DatabaseStore, DiskSpace, OomKill, PartReport, ReplicationReport, RepositoryStatus, Shortages, StoredKey,
-    WalArchiveStatus,
+    BackupMove, DatabaseStore, DiskSpace, OomKill, PartReport, ReplicationReport, RepositoryStatus,
+    Shortages, StoredKey, WalArchiveStatus,
 };
 pub use deployments::artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
 pub use deployments::cause::Cause;

@@ -159,6 +159,12 @@ fn plan_backups(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
     if database.settings.is_cache {
         return None;
     }
+    if view.due_destination().is_some() {
+        return Some(DatabaseStep::MoveBackups);
+    }
+    if view.must_return_backups(now) {
+        return Some(DatabaseStep::ReturnBackups);
+    }
     let has_volume = database.settings.destination.is_none();
     let Some(environment) = view.environment(part) else {
         let primary_node = view.node(database.last_primary.unwrap_or(CopyId::FIRST))?.id;

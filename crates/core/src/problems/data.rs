@@ -95,16 +95,21 @@ fn add_exposures(list: &mut List<'_>) {
     for (name, _) in state.backup_destinations.iter().filter(|(_, destination)| destination.is_unreadable()) {
         let label = format!("the cluster's backups to {name}");
         let text = format!("a recovery could not read {label} with that destination's key");
-        list.add(Kind::NotBackedUp, (Owner::Cluster, &label), text, "temps backups list").explain(format!(
-            "Allow the key to list and read, and run `temps backups run {name}`. If you keep another key for a recovery, repeat `temps backups add` with --write-only"
+        list.add(Kind::Unprotected, (Owner::Cluster, &label), text, "temps backups list").explain(format!(
+            "Allow the key to list and read, and run `temps backups run {name}`. If you keep another key for a recovery, run `temps backups add {name} --write-only`"
         ));
     }
     for exposure in exposure::all(state) {
         let Some(advice) = exposure.advice else { continue };
         let machines = if exposure.one_machine == Loss::Everything { "one machine" } else { "all machines" };
         let text = format!("{} would be lost with {machines}", exposure.subject);
-        list.add(Kind::NotBackedUp, (Owner::Cluster, &exposure.subject), text, "temps backups list")
-            .explain(advice);
+        let kind = match advice.is_needed {
+            _ if state.backup_destinations.is_empty() => Kind::NotBackedUp,
+            // During an upgrade, the data waits for the new log format, which protects it.
+            true if state.format().protects_by_default() => Kind::Unprotected,
+            true | false => Kind::NotInDestination,
+        };
+        list.add(kind, (Owner::Cluster, &exposure.subject), text, "temps backups list").explain(advice.text);
     }
 }
 

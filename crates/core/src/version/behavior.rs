@@ -360,6 +360,9 @@ questions! {
         /// An uploaded certificate is kept for every environment that uses it, instead of only for the one that
         /// it was uploaded for. The state records the names that have lost their certificate.
         shares_certificates,
+        /// The first working backup destination becomes the default, and the planner moves the backups of databases
+        /// there. Backups return to the cluster if the destination does not work for them.
+        protects_by_default,
         /// The disk space that a deployment needs includes both of the container engine's copies of its image.
         counts_engine_copies,
         /// Nodes report that an instance failed for lack of disk space, and such an instance is placed elsewhere.

@@ -147,6 +147,7 @@ fn for_action(action: &Action) -> u16 {
                 problems.iter().map(|open| open.problem.log_format()).fold(DATABASES_FORMAT, u16::max)
             }
             DatabaseStep::RetirePool(_) | DatabaseStep::AdvanceRotation => FORMAT_0_16,
+            DatabaseStep::MoveBackups | DatabaseStep::ReturnBackups => super::FORMAT_0_18,
         },
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,
         Action::Rebalance { .. }

@@ -1,89 +1,108 @@
 //! Handlers that manage the destinations of scheduled backups and report their status.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use temps_bucket::{ErrorKind, Location, ObjectStore, backup_names};
-use temps_core::backups::exposure;
-use temps_core::command::{BackupCommand, Command};
-use temps_core::model::{BackupDestination as StoredDestination, BackupTarget};
-use temps_core::recovery;
+use temps_bucket::Location;
+use temps_core::apply::apply;
+use temps_core::backups::{exposure, usage};
+use temps_core::command::{BackupCommand, Command, Entry, Outcome};
+use temps_core::model::{BackupDestination as StoredDestination, BackupTarget, ClusterState, DAY};
 use temps_ledger::wall_clock;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, BackupPlaceChanged, Exposure, ListBackupPlacesRequest,
     ListBackupPlacesResponse, Loss, ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
     SavedBackup, SavedPackage,
 };
-use tokio::time::timeout;
 use tonic::Status;
 
+use super::attempt::{await_backup, await_images, follow_up, test_access};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::deployments::releasing;
 use crate::limits;
+use crate::refusal::rejection_status;
 use crate::result::ApiResult;
-
-/// Timeout for each request that tests an access key, so that an unreachable bucket does not block the change
-/// of a backup destination.
-const KEY_TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn add(
     context: &ApiContext,
     caller: Caller,
     request: AddBackupPlaceRequest,
 ) -> ApiResult<BackupPlaceChanged> {
-    limits::check_text_length("the name", &request.name)?;
-    let AddBackupPlaceRequest { to, endpoint, region, access_key, secret_key, .. } = &request;
-    let target = Location { to, endpoint, region, access_key, secret_key }
-        .parse()
-        .map_err(Status::invalid_argument)?;
-    let AddBackupPlaceRequest { name, every_ms: interval, is_write_only, .. } = request;
-    check_replacement(context, &name, &target).await?;
-    propose_change(context, &caller, BackupCommand::AddDestination { name, target, interval, is_write_only })
-        .await
-}
-
-/// Fails if `target` would replace the working settings of the backup destination `name` with settings for
-/// which the bucket refuses uploads. An inconclusive test is not a failure, because the bucket may not exist
-/// or be reachable yet.
-async fn check_replacement(context: &ApiContext, name: &str, target: &BackupTarget) -> ApiResult<()> {
+    let AddBackupPlaceRequest { name, to, endpoint, region, access_key, secret_key, .. } = &request;
+    limits::check_text_length("the name", name)?;
     let state = context.read_fresh().await?;
-    let Some(current) = state.backup_destinations.get(name) else { return Ok(()) };
-    // Skip the test upload during a recovery rehearsal, which must never write to the real cluster's bucket.
-    if current.target == *target || recovery::is_rehearsal(&state) {
-        return Ok(());
+    let stored = state.backup_destinations.get(name);
+    if stored.is_none() && to.is_empty() {
+        return Err(Status::not_found(format!(
+            "there is no backup destination {name:?}; to add it, name its bucket or directory with --to"
+        )));
     }
-    let Some(Err(refusal)) = test_upload(target).await else { return Ok(()) };
-    // Allow the replacement if the current settings fail too, for example because the bucket is full. Test
-    // them again, because the recorded failure may have been temporary.
-    if current.failure.is_some() && matches!(test_upload(&current.target).await, Some(Err(_))) {
-        return Ok(());
+    let given = Location { to, endpoint, region, access_key, secret_key };
+    let stored_to = stored.map(|stored| stored.target.to_string()).unwrap_or_default();
+    let location = stored.map_or(given, |stored| given.or(&stored.target, &stored_to));
+    let target = location.parse().map_err(Status::invalid_argument)?;
+    let is_write_only = request.is_write_only.unwrap_or(stored.is_some_and(|stored| stored.is_write_only));
+    let interval = match request.every_ms {
+        0 => stored.map_or(DAY, |stored| stored.interval),
+        given => given,
+    };
+    let change =
+        BackupCommand::AddDestination { name: name.clone(), target: target.clone(), interval, is_write_only };
+    check(&state, &caller, &change)?;
+    if stored.is_some_and(|stored| !stored.target.has_same_location(&target)) {
+        check_abandoning(&state, name, &request.accept)?;
     }
-    Err(Status::already_exists(format!(
-        "{target} refuses the new key ({refusal}), so {name} keeps its current key and settings; check the access key, \
-         the secret key, the region and the key's permission to write, and allow a new key a minute to become valid"
-    )))
+    let consequence = match stored {
+        Some(_) => format!("{name} keeps its current key and settings"),
+        None => format!("{name} was not added"),
+    };
+    let explain = move |reason: &str| Status::already_exists(format!("{consequence}: {reason}"));
+    if stored.is_none_or(|stored| stored.target != target) {
+        test_access(&target, is_write_only).await.map_err(|reason| explain(&reason))?;
+    }
+    let undo = match stored.cloned() {
+        Some(StoredDestination { target, interval, is_write_only, .. }) => {
+            BackupCommand::AddDestination { name: name.clone(), target, interval, is_write_only }
+        }
+        None => BackupCommand::RemoveDestination { name: name.clone() },
+    };
+    let (context, name) = (context.clone(), name.clone());
+    // Use a task, so that a failed change is undone even if the client has disconnected.
+    let task = tokio::spawn(async move {
+        let mut receipt = context.propose(&caller, Command::Backups(change)).await?;
+        let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
+        if no_change {
+            receipt =
+                follow_up(&context, &caller, "save", BackupCommand::SaveNow { name: name.clone() }).await?;
+        }
+        match await_backup(&context, &caller, &name, receipt.index).await {
+            Ok(destination) if destination.target == target => Ok(BackupPlaceChanged { no_change }),
+            Ok(_) => Err(Status::already_exists(format!("another request has changed {name}; try again"))),
+            Err(failure) => {
+                if !no_change {
+                    follow_up(&context, &caller, "undo", undo).await?;
+                }
+                Err(explain(failure.message()))
+            }
+        }
+    });
+    task.await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// Tests `target` by uploading a small file, because a write-only key permits no other request. Returns `Ok`
-/// if the bucket accepts the upload, `Err` if it refuses, and `None` if the test is inconclusive.
-async fn test_upload(target: &BackupTarget) -> Option<Result<(), String>> {
-    if matches!(target, BackupTarget::Directory { .. }) {
-        return None;
-    }
-    // Use the same prefix as backups, so that the bucket's lifecycle rule removes the file if the access key
-    // lacks permission to delete it.
-    let file = format!("{}key-test-{}", backup_names::PREFIX, wall_clock());
-    let store = ObjectStore::new(target.clone());
-    match timeout(KEY_TEST_TIMEOUT, store.put(&file, Bytes::from_static(b"temps"))).await.ok()? {
-        Ok(()) => {
-            let _ = timeout(KEY_TEST_TIMEOUT, store.delete(&file)).await;
-            Some(Ok(()))
-        }
-        Err(error) => {
-            let may_work_later = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::NoBucket);
-            (error.status.is_some() && !may_work_later).then_some(Err(error.reason))
-        }
-    }
+/// Fails if the cluster would refuse `change`, so that nothing is tested or accepted in vain.
+fn check(state: &ClusterState, caller: &Caller, change: &BackupCommand) -> ApiResult<()> {
+    let entry = Entry {
+        version: state.format().0,
+        clock: state.clock,
+        wall_time: wall_clock(),
+        key: None,
+        actor: caller.actor(),
+        command: Command::Backups(change.clone()),
+    };
+    let receipt = apply(&mut state.clone(), state.index + 1, &entry);
+    receipt.result().map(drop).map_err(|rejection| rejection_status(&rejection))
+}
+
+fn check_abandoning(state: &ClusterState, name: &str, accepted: &[String]) -> ApiResult<()> {
+    releasing::refusal(usage::harm_of_abandoning(state, name, accepted).as_slice()).map_or(Ok(()), Err)
 }
 
 pub(crate) async fn remove(
@@ -91,8 +110,17 @@ pub(crate) async fn remove(
     caller: Caller,
     request: RemoveBackupPlaceRequest,
 ) -> ApiResult<BackupPlaceChanged> {
-    limits::check_text_length("the name", &request.name)?;
-    propose_change(context, &caller, BackupCommand::RemoveDestination { name: request.name }).await
+    let RemoveBackupPlaceRequest { name, accept } = request;
+    limits::check_text_length("the name", &name)?;
+    let state = context.read_fresh().await?;
+    let removal = BackupCommand::RemoveDestination { name: name.clone() };
+    // A repeated request finds no destination, and gets the first one's result from the log.
+    if state.backup_destinations.contains_key(&name) {
+        check(&state, &caller, &removal)?;
+        check_abandoning(&state, &name, &accept)?;
+    }
+    let no_change = context.propose_change(&caller, Command::Backups(removal)).await?;
+    Ok(BackupPlaceChanged { no_change })
 }
 
 pub(crate) async fn run(
@@ -100,8 +128,13 @@ pub(crate) async fn run(
     caller: Caller,
     request: RunBackupRequest,
 ) -> ApiResult<BackupPlaceChanged> {
-    limits::check_text_length("the name", &request.name)?;
-    propose_change(context, &caller, BackupCommand::SaveNow { name: request.name }).await
+    let name = request.name;
+    limits::check_text_length("the name", &name)?;
+    let save = Command::Backups(BackupCommand::SaveNow { name: name.clone() });
+    let index = context.propose(&caller, save).await?.index;
+    await_backup(context, &caller, &name, index).await?;
+    await_images(context, &name, index).await?;
+    Ok(BackupPlaceChanged { no_change: false })
 }
 
 pub(crate) async fn protect(
@@ -110,16 +143,8 @@ pub(crate) async fn protect(
     request: ProtectDataRequest,
 ) -> ApiResult<BackupPlaceChanged> {
     limits::check_text_length("the name", &request.name)?;
-    propose_change(context, &caller, BackupCommand::Protect { name: request.name }).await
-}
-
-async fn propose_change(
-    context: &ApiContext,
-    caller: &Caller,
-    command: BackupCommand,
-) -> ApiResult<BackupPlaceChanged> {
-    let no_change = context.propose_change(caller, Command::Backups(command)).await?;
-    Ok(BackupPlaceChanged { no_change })
+    let command = Command::Backups(BackupCommand::Protect { name: request.name });
+    Ok(BackupPlaceChanged { no_change: context.propose_change(&caller, command).await? })
 }
 
 pub(crate) async fn list(
@@ -135,7 +160,7 @@ pub(crate) async fn list(
         subject: exposure.subject,
         one_machine: Some(loss_view(exposure.one_machine)),
         all_machines: Some(loss_view(exposure.all_machines)),
-        advice: exposure.advice.unwrap_or_default(),
+        advice: exposure.advice.map(|advice| advice.text).unwrap_or_default(),
     });
     let recovery = super::recovery::report(&state, context.ledger.now());
     Ok(ListBackupPlacesResponse { places: destinations.collect(), exposures: exposures.collect(), recovery })

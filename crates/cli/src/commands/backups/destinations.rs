@@ -1,11 +1,11 @@
 //! Manages the external destinations of scheduled backups.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use temps_bucket::{Location, without_bucket_in_endpoint};
-use temps_core::backups::exposure::DataKind;
+use temps_core::model::DAY;
 use temps_core::text;
 use temps_core::version::FORMAT_0_17;
 use temps_wire::client::Api;
@@ -21,34 +21,41 @@ use crate::commands::{Console, parse_duration, versions};
 use crate::exit::{Code, Failure};
 use crate::json::{self, time};
 use crate::screen::{Table, escape};
-use crate::settings::ConfirmArgs;
 use crate::timeline;
-
-const FIRST_BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "The first backup is saved immediately. Files are named by timestamp, such as temps-2026-03-01T021500Z.age.\n\
-    A directory keeps the 30 newest backups and 30 daily ones. In a bucket, delete old ones with a lifecycle rule.\nEach backup is read back, as a recovery would read it.\n\n\
+    after_help = "The command saves a backup of the cluster and reads it back. If that fails, nothing is changed. The first\n\
+    destination that works also gets all volumes, databases and images. For an existing name, only the given options change.\n\n\
+    Files are named by timestamp, such as temps-2026-03-01T021500Z.age. A directory keeps the 30 newest backups and\n\
+    30 daily ones. In a bucket, delete old ones with a lifecycle rule.\n\n\
     Examples:\n  temps backups add offsite --to s3://my-bucket/temps --region eu-central-1 --access-key ID --secret-key-file key.txt\n  \
-    temps backups add nas --to /mnt/backups --every 6h"
+    temps backups add nas --to /mnt/backups\n  temps backups add nas --every 6h"
 )]
 pub(super) struct AddArgs {
     /// A name for the destination
     name: String,
     /// s3://BUCKET/PREFIX, or a directory that is mounted on every machine
     #[arg(long, value_name = "DESTINATION")]
-    to: String,
-    /// Interval between backups
-    #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_duration)]
-    every: Duration,
+    to: Option<String>,
+    /// Interval between backups; 24h for a new destination
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    every: Option<Duration>,
     #[command(flatten)]
     bucket: BucketArgs,
     /// Declare that the access key can write but not read. You need another key for a recovery, and the
     /// destination cannot store volumes, databases or images
-    #[arg(long)]
-    write_only: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    write_only: Option<bool>,
+    #[command(flatten)]
+    abandon: AbandonArgs,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct AbandonArgs {
+    /// Give up the location of a destination that is in use; the refusal gives the name
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    accept: Vec<String>,
 }
 
 // Flags for connecting to a bucket. Do not make this a doc comment, because clap would use it as the
@@ -92,37 +99,27 @@ impl BucketArgs {
 }
 
 pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
-    if args.write_only {
+    if args.write_only == Some(true) {
         versions::require(console, FORMAT_0_17, "--write-only").await?;
     }
+    let is_new = fetch(console).await?.places.iter().all(|place| place.name != args.name);
+    let every_ms = match args.every {
+        // The request has 0 for an interval that was not given.
+        Some(every) => u64::try_from(every.as_millis()).map_err(Failure::usage)?.max(1),
+        None if is_new => DAY,
+        None => 0,
+    };
     let request = AddBackupPlaceRequest {
         name: args.name,
         is_write_only: args.write_only,
-        every_ms: u64::try_from(args.every.as_millis()).map_err(Failure::usage)?,
-        ..args.bucket.into_request(console, args.to)?
+        every_ms,
+        accept: args.abandon.accept,
+        ..args.bucket.into_request(console, args.to.unwrap_or_default())?
     };
     console.client()?.send(&request, Api::add_backup_place).await?;
-    if console.screen.is_json() {
-        console
-            .screen
-            .print_json(&json!({ "name": request.name, "to": request.to, "every_ms": request.every_ms }))?;
-    } else {
-        let (destination, interval) = (escape(&request.to), text::duration(request.every_ms));
-        console
-            .screen
-            .print(&format!("A backup will be saved to {destination} now, and then every {interval}."))?;
-        note_bucket_in_endpoint(console, &request);
-        // Ignore errors from this listing, because the destination has already been added successfully.
-        let places = fetch(console).await.map(|view| view.places).unwrap_or_default();
-        let is_default = places.iter().any(|place| place.name == request.name && place.is_default);
-        if !request.is_write_only && !is_default {
-            let name = escape(&request.name);
-            console
-                .screen
-                .note(&format!("For volumes, databases and images too, run  temps backups protect {name}"));
-        }
-    }
-    Ok(Code::Success)
+    note_bucket_in_endpoint(console, &request);
+    let message = if is_new { "Added the backup destination" } else { "Updated the backup destination" };
+    print_destination(console, &request.name, "added", message).await
 }
 
 /// If the endpoint URL ends in the bucket's name, prints a note with the actual location of the backups.
@@ -137,50 +134,11 @@ pub(crate) fn note_bucket_in_endpoint(console: &mut Console, request: &AddBackup
     }
 }
 
-/// Makes a destination the default for all volumes, databases and images.
-pub(crate) async fn make_default(
-    console: &mut Console,
-    name: &str,
-    consent: ConfirmArgs,
-) -> Result<(), Failure> {
-    // Wait until the first backup to this destination has succeeded or failed. A destination that was just
-    // added has no result yet.
-    let is_untried =
-        |place: &BackupPlace| place.name == name && place.last.is_none() && place.failure.is_empty();
-    let (mut view, deadline) = (fetch(console).await?, Instant::now() + FIRST_BACKUP_TIMEOUT);
-    while view.places.iter().any(is_untried) && Instant::now() < deadline {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        view = fetch(console).await?;
-    }
-    if view.exposures.iter().any(|e| e.kind() == Some(DataKind::Database) && !e.advice.is_empty()) {
-        let question = format!(
-            "Back up everything to {}? Databases with backups in the cluster can then no longer be restored to an earlier moment.",
-            escape(name)
-        );
-        let mode = console.settings.confirm_mode(consent);
-        console.screen.confirm(&question, mode)?;
-    }
-    console.client()?.send(&ProtectDataRequest { name: name.to_owned() }, Api::protect_data).await?;
-    Ok(())
-}
-
-pub(super) async fn protect(
-    console: &mut Console,
-    name: String,
-    consent: ConfirmArgs,
-) -> Result<Code, Failure> {
-    make_default(console, &name, consent).await?;
-    let code = print_result(
-        console,
-        &name,
-        "is_default",
-        "Volumes, databases and images are now backed up by default to",
-    )?;
-    if !console.screen.is_json() {
-        let exposures = fetch(console).await?.exposures;
-        exposures::print(console, &exposures)?;
-    }
-    Ok(code)
+pub(super) async fn protect(console: &mut Console, name: String) -> Result<Code, Failure> {
+    let request = ProtectDataRequest { name };
+    console.client()?.send(&request, Api::protect_data).await?;
+    let message = "Volumes, databases and images are now backed up by default to";
+    print_destination(console, &request.name, "is_default", message).await
 }
 
 async fn fetch(console: &mut Console) -> Result<ListBackupPlacesResponse, Failure> {
@@ -251,7 +209,7 @@ fn print_destinations(console: &mut Console, destinations: &[BackupPlace]) -> Re
     console.screen.print(&table.render())?;
     if destinations.iter().any(|dest| dest.is_unreadable) {
         console.screen.note(
-            "A recovery needs a key that may list and read. If you keep one elsewhere, repeat `temps backups add` with --write-only.",
+            "A recovery needs a key that may list and read. If you keep one elsewhere, run `temps backups add NAME --write-only`.",
         );
     }
     Ok(())
@@ -283,21 +241,35 @@ fn to_json(dest: &BackupPlace) -> serde_json::Value {
 pub(super) async fn run(console: &mut Console, name: String) -> Result<Code, Failure> {
     let request = RunBackupRequest { name };
     console.client()?.send(&request, Api::run_backup).await?;
-    console.screen.note("The backup runs in the background. `temps backups list` shows its result.");
-    print_result(console, &request.name, "saves", "Saving a backup to")
+    print_destination(console, &request.name, "saves", "Saved a backup to").await
 }
 
-pub(super) async fn remove(console: &mut Console, name: String) -> Result<Code, Failure> {
-    let request = RemoveBackupPlaceRequest { name };
+pub(super) async fn remove(console: &mut Console, name: String, args: AbandonArgs) -> Result<Code, Failure> {
+    let request = RemoveBackupPlaceRequest { name, accept: args.accept };
     console.client()?.send(&request, Api::remove_backup_place).await?;
-    print_result(
-        console,
-        &request.name,
-        "removed",
-        "Existing backups are kept, but no new ones will be saved to",
-    )
+    let message =
+        format!("Existing backups are kept, but no new ones will be saved to {}.", escape(&request.name));
+    console.print_result(&json!({ "name": request.name, "removed": true }), &message)
 }
 
-fn print_result(console: &mut Console, name: &str, key: &str, message: &str) -> Result<Code, Failure> {
-    console.print_result(&json!({ "name": name, key: true }), &format!("{message} {}.", escape(name)))
+/// Prints `message`, the destination as it is stored now, and what would still be lost. The JSON is that of the
+/// destination, with `true` under `key`.
+async fn print_destination(
+    console: &mut Console,
+    name: &str,
+    key: &str,
+    message: &str,
+) -> Result<Code, Failure> {
+    let ListBackupPlacesResponse { mut places, exposures, .. } = fetch(console).await?;
+    places.retain(|place| place.name == name);
+    if console.screen.is_json() {
+        let mut value = places.first().map_or_else(|| json!({ "name": name }), to_json);
+        value[key] = json!(true);
+        console.screen.print_json(&value)?;
+        return Ok(Code::Success);
+    }
+    console.screen.print(&format!("{message} {}.\n", escape(name)))?;
+    print_destinations(console, &places)?;
+    exposures::print(console, &exposures)?;
+    Ok(Code::Success)
 }

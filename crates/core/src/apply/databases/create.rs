@@ -127,6 +127,7 @@ impl ApplyContext<'_> {
             self.require_primary(id)?;
             self.check_no_restore_from(id)?;
             self.store_mut(id).backups = RepositoryStatus::default();
+            self.store_mut(id).backup_move = None;
             self.store_mut(id).backups_moved_at =
                 self.format.tracks_backup_progress().then_some(self.state.clock);
             // Clear the reference to the former backup repository. The repository at the new destination
@@ -147,7 +148,7 @@ impl ApplyContext<'_> {
     }
 
     /// Makes `destination` the backup destination of every database that has none, except caches and
-    /// databases for previews. Returns whether any database changed.
+    /// databases for previews. Returns whether any database changed. Since log format 23, the planner does this.
     pub(in crate::apply) fn move_database_backups(&mut self, destination: &str) -> bool {
         let changes =
             DatabaseChanges { destination: Some(destination.to_owned()), ..DatabaseChanges::default() };
@@ -223,14 +224,7 @@ impl ApplyContext<'_> {
         if let Some(settings) = origin.map(|view| &view.database.settings) {
             return DatabaseSettings { copies: copies.min(settings.copies), ..settings.clone() };
         }
-        let destination = backups::default_destination(self.state)
-            .filter(|_| !new.is_cache && !recovery::is_rehearsal(self.state))
-            .filter(|name| {
-                self.state
-                    .backup_destinations
-                    .get(*name)
-                    .is_some_and(|d| check_bucket(name, &d.target).is_ok())
-            });
+        let destination = backups::destination_for_databases(self.state).filter(|_| !new.is_cache);
         DatabaseSettings {
             copies,
             destination: destination.cloned(),
@@ -265,7 +259,14 @@ impl ApplyContext<'_> {
             Some(name) => match self.state.backup_destinations.get(name) {
                 Some(destination) => {
                     recovery::check_may_back_up(self.state).map_err(conflict)?;
-                    check_bucket(name, &destination.target).map(|()| Some(name.to_owned()))?
+                    check_bucket(name, &destination.target)?;
+                    let is_new = old.destination.as_deref() != Some(name);
+                    if is_new && self.format.protects_by_default() && !destination.is_working() {
+                        return Err(conflict(format!(
+                            "{name} cannot take the backups of a database, because it fails or is write-only; see `temps backups`"
+                        )));
+                    }
+                    Some(name.to_owned())
                 }
                 None if name == IN_CLUSTER => None,
                 None => {
@@ -281,6 +282,10 @@ impl ApplyContext<'_> {
             memory,
             parameters: parameters::change(&old.parameters, &changes.parameters, memory).map_err(invalid)?,
             extensions: &old.extensions | &changes.extensions,
+            keeps_backups_in_cluster: match changes.destination {
+                Some(_) => destination.is_none() && self.format.protects_by_default(),
+                None => old.keeps_backups_in_cluster,
+            },
             destination,
             keep_days: changes.keep_days.unwrap_or(old.keep_days),
             ..*old
@@ -334,6 +339,11 @@ impl ApplyContext<'_> {
         let store = view.store;
         let name = &view.database.name;
         require_backups(&database.settings)?;
+        if view.is_moving_backups() {
+            return Err(conflict(format!(
+                "the backups of {name} are moving to a destination; try again when `temps databases show {name}` has a restorable span"
+            )));
+        }
         let origin = DatabaseOrigin { id: database.id, name: name.clone(), target, former_repository: None };
         let is_live = database.primary().is_some();
         let former = match target {
@@ -392,7 +402,7 @@ fn check_data_fits(view: DatabaseView<'_>, memory: u64) -> Result<(), Rejection>
 }
 
 fn check_bucket(name: &str, target: &BackupTarget) -> Result<(), Rejection> {
-    if matches!(target, BackupTarget::Bucket { endpoint, .. } if endpoint.starts_with("https://")) {
+    if target.holds_databases() {
         return Ok(());
     }
     Err(invalid(format!(

@@ -27,7 +27,7 @@ impl ApplyContext<'_> {
         match target {
             Some(target) if old.is_some_and(|old| old.target.has_same_location(target)) => Ok(()),
             Some(_) => Err(conflict(format!(
-                "a database keeps its backups in {name}, so only its keys can change; add the new location under another name"
+                "the database {user} keeps its backups in {name}, so only its keys can change; add the new location under another name"
             ))),
             None => Err(conflict(format!(
                 "the database {user} keeps its backups in {name}; change that with `temps databases update {user} --backups-to`"

@@ -42,6 +42,8 @@ impl ApplyContext<'_> {
                 self.store_mut(id).keys.remove(patroni::FAILOVER);
             }
             DatabaseStep::SetProblems(problems) => self.set_database_problems(id, problems),
+            DatabaseStep::MoveBackups => self.move_backups(id),
+            DatabaseStep::ReturnBackups => self.return_backups(id),
         }
     }
 

@@ -80,6 +80,7 @@ impl ApplyContext<'_> {
             }
             StoreWrite::Report(report) => self.record_part_report(id, part, report),
             StoreWrite::Archive(status) if is_primary => self.store_mut(id).archive = status.clone(),
+            StoreWrite::Backups(status) if self.is_from_former_repository(id, status) => return unchanged(),
             StoreWrite::Backups(status) if part == DatabasePart::Backups => {
                 // Valkey has no WAL archive, so the latest time that it can be restored to is the time of its
                 // newest backup.
@@ -94,6 +95,7 @@ impl ApplyContext<'_> {
                 return Err(conflict("another part makes this report"));
             }
         }
+        self.complete_backup_move(id);
         if self.state.databases.changed().next().is_some() {
             self.state.revision += 1;
         }

@@ -104,7 +104,14 @@ impl ApplyContext<'_> {
         requested_by: Option<String>,
     ) -> Result<(), String> {
         let Some(set) = self.state.volumes.get(&id) else { return Ok(()) };
-        let task = prepare::prepare(self.state, set, request)?;
+        let mut task = prepare::prepare(self.state, set, request)?;
+        if self.format.protects_by_default()
+            && requested_by.is_none()
+            && request.kind() == TaskKind::Backup
+            && let Some(node) = volumes::fallback_node(self.state, set, self.wall_time)
+        {
+            task.place = BackupPlace::Node(node);
+        }
         self.insert_task(id, request.kind(), task, requested_by);
         Ok(())
     }
@@ -376,8 +383,14 @@ impl ApplyContext<'_> {
     }
 
     pub(in crate::apply) fn end_task(&mut self, id: EnvironmentId, failure: Option<TaskFailure>) {
+        let has_destination =
+            self.state.volumes.get(&id).is_some_and(|set| volumes::rules(self.state, set).to.is_some());
         let Some(set) = self.state.volumes.get_mut(&id) else { return };
         let Some(task) = set.task.take() else { return };
+        // A backup that fell back to a node does not end the failures of the destination.
+        let is_fallback = has_destination && matches!(task.place, BackupPlace::Node(_));
+        let open_failures = (set.backup_failures.clone())
+            .filter(|_| is_fallback && failure.is_none() && self.format.protects_by_default());
         set.is_restarting |= task.holds_instances();
         if task.kind != TaskKind::Backup && task.id != set.generation {
             set.deletions.insert((task.target, Deletion::Generation(task.id)));
@@ -399,6 +412,9 @@ impl ApplyContext<'_> {
                 adoption,
             },
         );
+        if let Some(set) = self.state.volumes.get_mut(&id).filter(|_| open_failures.is_some()) {
+            set.backup_failures = open_failures;
+        }
         self.prune_volume_set(id);
     }
 

@@ -34,6 +34,12 @@ pub enum BackupTarget {
 }
 
 impl BackupTarget {
+    /// Returns whether the backup programs of databases can use the target. They need a bucket and TLS.
+    #[must_use]
+    pub fn holds_databases(&self) -> bool {
+        matches!(self, Self::Bucket { endpoint, .. } if endpoint.starts_with("https://"))
+    }
+
     /// Returns whether two targets point to the same location, even if their access settings differ.
     #[must_use]
     pub fn has_same_location(&self, other: &Self) -> bool {
@@ -107,6 +113,9 @@ pub struct OffsiteImages {
     pub saved: Arc<BTreeMap<String, SavedImage>>,
     /// The log index of the last request to check the saved images.
     pub check_request: Index,
+    /// The log index at which the last attempt to save or check all images ended, or 0.
+    #[serde(default, skip_serializing_if = "crate::model::is_default")]
+    pub last_attempt: Index,
     /// The current series of failed attempts to save images. `None` while saving works.
     pub failure: Option<BackupFailure>,
     /// Start of the current delay in saving images, on the cluster clock. `None` if no image is known to be
@@ -184,6 +193,14 @@ pub struct BackupDestination {
 }
 
 impl BackupDestination {
+    /// Returns whether the last backup of the cluster succeeded and was read back. Only such a destination
+    /// takes over the backups of volumes, databases and images.
+    #[must_use]
+    pub fn is_working(&self) -> bool {
+        let is_read_back = |backup: &SavedBackup| backup.contents.is_some() && !backup.is_write_only;
+        self.failure.is_none() && !self.is_write_only && self.last.as_ref().is_some_and(is_read_back)
+    }
+
     /// Returns whether the destination unexpectedly denied reading the last backup, which means that a
     /// recovery with the same access key would fail. Always `false` for a destination that is declared
     /// write-only.

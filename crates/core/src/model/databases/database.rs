@@ -97,6 +97,9 @@ pub struct DatabaseSettings {
     pub extensions: BTreeSet<String>,
     /// The name of a backup destination that is a bucket. `None` for a volume in the cluster.
     pub destination: Option<String>,
+    /// Whether a user chose the cluster for the backups, so that they do not move to a destination.
+    #[serde(default, skip_serializing_if = "crate::model::is_default")]
+    pub keeps_backups_in_cluster: bool,
     pub keep_days: u32,
     /// The [parameters](crate::databases::parameters) of PostgreSQL that users have set.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

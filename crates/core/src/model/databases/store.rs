@@ -19,12 +19,25 @@ pub struct DatabaseStore {
     /// When the backup destination last changed, on the cluster clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups_moved_at: Option<Millis>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_move: Option<BackupMove>,
     /// The last OOM kill of one of the database's copies. Cleared when the memory limit is raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_kill: Option<OomKill>,
     /// The epoch and the replication offset of each copy of Valkey.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub positions: BTreeMap<CopyId, (u64, u64)>,
+}
+
+/// The state of an automatic move of a database's backups from the cluster to a destination.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupMove {
+    /// The destination has no restorable backup yet. The fields describe the repository in the cluster, to
+    /// which the backups return if the destination does not work.
+    Unproven { archive: WalArchiveStatus, backups: RepositoryStatus },
+    /// The backups have returned to the cluster. `reason` is the failure that their container reported.
+    Failed { reason: Option<String> },
 }
 
 /// A Valkey copy's report of its replication role. A copy requests the leader lock by reporting that it is

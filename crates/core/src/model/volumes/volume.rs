@@ -53,7 +53,8 @@ pub struct VolumeSet {
     pub project: String,
     pub environment: String,
     pub preview: bool,
-    /// Whether the volumes are older than their record. They then have no backups unless `[backup]` asks for them.
+    /// Whether the volumes are older than their record. Before log format 23, they then have no backups unless
+    /// `[backup]` asks for them.
     pub is_adopted: bool,
     /// Identifies the volumes that instances mount: 0, or the ID of the task that filled them. The volumes of one
     /// generation are all on one node.

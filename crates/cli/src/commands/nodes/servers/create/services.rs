@@ -20,7 +20,6 @@ use crate::commands::routing::domains;
 use crate::commands::{Console, backups};
 use crate::exit::Failure;
 use crate::screen::escape;
-use crate::settings::ConfirmArgs;
 
 const DESTINATION_NAME: &str = "offsite";
 const BACKUP_INTERVAL_MS: u64 = 24 * 60 * 60 * 1000;
@@ -167,7 +166,7 @@ impl Services {
         }
         console.screen.note(&format!("Saving the first backup to {}", escape(&request.to)));
         client.send(request, Api::add_backup_place).await?;
-        backups::make_default(console, &request.name, ConfirmArgs::default()).await
+        Ok(())
     }
 
     fn issuer(&self) -> &str {
