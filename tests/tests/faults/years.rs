@@ -52,9 +52,7 @@ fn cluster_stays_correct_and_bounded_for_five_years() -> Result {
             let round = format!("year {year}, month {month}");
             check_duties(&mut site, today, year, month).context(&round)?;
             // The state is read from the latest backup, and the daily one may precede this month's preview.
-            let checked_at = site.clock.now();
             site.run("backups run nas")?;
-            await_backup_since(&site, checked_at)?;
             let sample = growth::measure(&site)?;
             let memory = sample[&("server memory".to_owned(), growth::Unit::Bytes)] >> 20;
             samples.push(sample);
@@ -144,22 +142,10 @@ fn do_routine_work(site: &Site, month: u32) -> Result {
     roll_back(site, if month == 12 { usize::MAX } else { 1 })?;
     // Wait for a backup now. A change of the release triggers one some seconds later, and the next jump would make it
     // time out.
-    let rolled_back_at = site.clock.now();
     site.run("backups run nas")?;
     site.churn()?;
-    await_backup_since(site, rolled_back_at)?;
     run_suggested_commands(site, earlier_webhooks)?;
     check_status(site, None)
-}
-
-/// Waits for the backup that was requested at `time`.
-fn await_backup_since(site: &Site, time: Timestamp) -> Result {
-    let is_saved = |list: &Value| is_since(&list["places"][0]["last"]["taken_at"], time);
-    // Request another backup if the first request only joined one that was already running.
-    if !is_saved(&site.json("backups list")?) {
-        site.run("backups run nas")?;
-    }
-    site.await_json("backups list", is_saved).map(drop)
 }
 
 /// Returns the kinds of the current conditions that have a severity.

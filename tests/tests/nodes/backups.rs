@@ -13,7 +13,7 @@ use temps_tests::{check, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A write-only key is enough for a backup that the recovery key opens, but is `ok` only if it is declared. A wrong key
+/// A write-only key is enough for a backup that the recovery key opens, but only if it is declared. A wrong key
 /// shows the store's reason.
 #[test]
 #[ignore = "needs Garage"]
@@ -24,33 +24,26 @@ fn uploads_backup_to_bucket() -> Result {
         let [recovery_key, secret_file, backup] =
             ["recovery.key", "s3.key", "downloaded.age"].map(|name| cluster.root().join(name));
         cli.text(&["cluster", "recovery-key", "--file", &recovery_key.to_string_lossy()])?;
-        let add_destination = |name: &str, secret: &str, flags: &[&str], state: &str| {
+        let add = |secret: &str, flags: &[&str]| {
             fs::write(&secret_file, secret)?;
             let (to, secret_path) = (format!("s3://{BUCKET}/temps/live"), secret_file.to_string_lossy());
             let store = ["--to", &to, "--s3-endpoint", &garage.endpoint, "--region", REGION];
             let key = ["--access-key", WRITE_ONLY_KEY, "--secret-key-file", &secret_path];
-            cli.text(&[&["backups", "add", name][..], &store, &key, flags].concat())?;
-            let destination = wait::find("the first attempt", TIMEOUT, || {
-                let destination = cli.json(&["backups", "list"]).ok()?["places"][0].take();
-                (!destination["last"].is_null() || !destination["failure"].is_null()).then_some(destination)
-            })?;
-            let (table, status) =
-                (cli.text(&["backups", "list"])?, cli.run(&["status", "--check", "--json"])?);
-            check!(
-                table.contains(state) && (status.code == 0) == (secret == SECRET_KEY),
-                "{table}{status:?}"
-            );
-            let has_warning = status.stdout.contains("a recovery could not read");
-            check!(destination["is_unreadable"] == has_warning, "{destination}{status:?}");
-            let refusal = cli.run(&["backups", "protect", name, "-y"])?;
-            let reason = if secret == SECRET_KEY { "a key that may read, list" } else { "AccessDenied" };
-            check!(refusal.code == 6 && refusal.stderr.contains(reason), "{refusal:?}");
-            cli.text(&["backups", "rm", name]).map(|_| destination)
+            cli.run(&[&["backups", "add", "offsite"][..], &store, &key, flags].concat())
         };
+        for (secret, reason) in [("wrong", "(AccessDenied: "), (SECRET_KEY, "add --write-only")] {
+            let refusal = add(secret, &[])?;
+            check!(refusal.code == 6 && refusal.stderr.contains(reason), "{refusal:?}");
+            check!(!refusal.stderr.contains('<'), "{refusal:?}");
+            check!(cli.json(&["backups"])?["places"][0].is_null(), "the destination was added");
+        }
 
-        add_destination("declared", SECRET_KEY, &["--write-only"], "ok, write-only")?;
-        let destination = add_destination("offsite", SECRET_KEY, &[], "saved, but this key cannot read it")?;
-        check!(destination["failure"].is_null(), "{destination}");
+        let added = add(SECRET_KEY, &["--write-only"])?;
+        check!(added.code == 0 && added.stdout.contains("ok, write-only"), "{added:?}");
+        let refusal = cli.run(&["backups", "protect", "offsite", "-y"])?;
+        check!(refusal.code == 6 && refusal.stderr.contains("a key that may read, list"), "{refusal:?}");
+        let destination = cli.json(&["backups", "add", "offsite", "--every", "6h"])?;
+        check!(destination["is_write_only"] == true && destination["failure"].is_null(), "{destination}");
         let file = destination["last"]["file"].as_str().unwrap_or_default();
         garage.download(&format!("temps/live/{file}"), &backup)?;
         cli.text(&[
@@ -61,9 +54,6 @@ fn uploads_backup_to_bucket() -> Result {
             &recovery_key.to_string_lossy(),
         ])?;
 
-        let destination = add_destination("refused", "wrong", &[], "failing since")?;
-        let failure = destination["failure"].as_str().unwrap_or_default();
-        check!(failure.starts_with("AccessDenied: ") && !failure.contains('<'), "{destination}");
         for node in &cluster.nodes {
             check!(
                 !fs::read_to_string(node.log_path())?.contains(SECRET_KEY),
@@ -99,15 +89,14 @@ fn endpoint_with_the_name_of_the_bucket_works_up_to_a_recovery() -> Result {
         &secret,
     ];
 
-    cli.text(&[&["backups", "add", "other", "--to", "s3://other"][..], &flags].concat())?;
-    let refusal = cli.run(&["backups", "protect", "other"])?;
-    check!(refusal.stderr.contains("the endpoint already names a bucket"), "{refusal:?}");
-    cli.text(&["backups", "rm", "other"])?;
+    let refusal = cli.run(&[&["backups", "add", "other", "--to", "s3://other"][..], &flags].concat())?;
+    check!(
+        refusal.code != 0 && refusal.stderr.contains("the endpoint already names a bucket"),
+        "{refusal:?}"
+    );
 
     let added = cli.run(&[&["backups", "add", "offsite", "--to", &to][..], &flags].concat())?;
     check!(added.code == 0 && added.stderr.contains(&format!("s3://{BUCKET}/{BUCKET}/temps")), "{added:?}");
-    check!(added.stderr.contains("backups protect offsite"), "{added:?}");
-    cli.text(&["backups", "protect", "offsite"])?;
 
     // A wrong secret does not replace the key, which the rest of this test needs.
     let repeat =
@@ -118,7 +107,7 @@ fn endpoint_with_the_name_of_the_bucket_works_up_to_a_recovery() -> Result {
     check!(cli.json(&["backups"])?["places"][0]["every_ms"] == 86_400_000, "the destination was replaced");
     fs::write(&secret, SECRET_KEY)?;
     let repeated = repeat()?;
-    check!(repeated.code == 0 && !repeated.stderr.contains("backups protect"), "{repeated:?}");
+    check!(repeated.code == 0 && repeated.stdout.contains("ok, the default"), "{repeated:?}");
 
     let file = wait::find("the bundle to be off-site", TIMEOUT, || {
         let view = cli.json(&["backups"]).ok()?;

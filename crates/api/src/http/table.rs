@@ -42,10 +42,10 @@ table! {
     post "/join-tokens" create_join_token body CreateJoinTokenRequest => CreateJoinTokenResponse, "cluster", "Create a join token for new nodes; the token is shown only once";
     put "/recovery-key" set_recovery_key body SetRecoveryKeyRequest => SetRecoveryKeyResponse, "cluster", "Set the public key used to encrypt backups";
     get "/backup-places" list_backup_places query ListBackupPlacesRequest => ListBackupPlacesResponse, "cluster", "List backup destinations, what would be lost now, and the progress of a recovery";
-    post "/backup-places" add_backup_place body AddBackupPlaceRequest => BackupPlaceChanged, "cluster", "Add an S3 bucket or a directory as a destination for scheduled backups";
-    post "/backup-places/{name}/run" run_backup body RunBackupRequest => BackupPlaceChanged, "cluster", "Save a backup to a destination now";
-    post "/backup-places/{name}/protect" protect_data body ProtectDataRequest => BackupPlaceChanged, "cluster", "Back up all volumes, databases and images to a destination, now and in future";
-    delete "/backup-places/{name}" remove_backup_place query RemoveBackupPlaceRequest => BackupPlaceChanged, "cluster", "Remove a backup destination; existing backups are kept";
+    post "/backup-places" add_backup_place body AddBackupPlaceRequest => BackupPlaceChanged, "cluster", "Add an S3 bucket or a directory as a backup destination, or change one, and wait for its backup";
+    post "/backup-places/{name}/run" run_backup body RunBackupRequest => BackupPlaceChanged, "cluster", "Save a backup to a destination now, and wait for the result";
+    post "/backup-places/{name}/protect" protect_data body ProtectDataRequest => BackupPlaceChanged, "cluster", "Make another destination the default for volumes, images and new databases";
+    delete "/backup-places/{name}" remove_backup_place query RemoveBackupPlaceRequest => BackupPlaceChanged, "cluster", "Remove a backup destination that nothing uses; existing backups are kept";
     get "/certificate-authority" show_ca query ShowCaRequest => ShowCaResponse, "cluster", "Show the CA certificates that clients use to verify the cluster";
     post "/certificate-authority" rotate_ca body RotateCaRequest => ShowCaResponse, "cluster", "Rotate the certificate authority in two steps: first add a new CA, then stop trusting the old one";
     post "/upgrade" upgrade_cluster body UpgradeClusterRequest => UpgradeClusterResponse, "cluster", "Enable this version's new features once all nodes are upgraded";

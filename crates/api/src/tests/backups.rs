@@ -1,7 +1,7 @@
 //! The recovery key, backup destinations, and backup downloads through the HTTP API and the dashboard.
 
 use temps_core::command::{BackupCommand, Command, ImageReport};
-use temps_core::model::{BackupTarget, SavedPackage};
+use temps_core::model::{BackupTarget, SavedBackup, SavedPackage};
 use temps_identity::recovery::RecoverySecret;
 use temps_ledger::Ledger;
 use temps_wire::backup::Backup;
@@ -88,47 +88,76 @@ async fn changed_verifier_is_reported() {
 }
 
 #[tokio::test]
-async fn refused_key_never_replaces_one_that_works() {
+async fn change_alters_only_what_was_given_and_only_if_it_works() {
     let (cluster, key, endpoint) = (Cluster::start(1).await, RecoverySecret::random(), start_store().await);
     cluster
         .write(Command::SetRecoveryKey { recipient: key.recipient(), verifier: key.verifying_key() })
         .await;
-    // Each row has the new key, whether the last backup has failed, and the key that is stored afterwards.
-    for (new_key, has_failed, expected) in [
-        ("wrong", false, "wrong"),
-        ("wrong-too", true, "wrong-too"),
-        ("writer", false, "writer"),
-        ("wrong", false, "writer"),
-        ("wrong", true, "writer"),
-        ("no-bucket", false, "no-bucket"),
-    ] {
-        let name = "offsite".to_owned();
-        if has_failed {
-            let attempt = BackupCommand::Attempted { name: name.clone(), outcome: Err("failed".to_owned()) };
-            cluster.write(Command::Backups(attempt)).await;
-        }
-        let request = AddBackupPlaceRequest {
-            name,
-            to: "s3://shop/temps".to_owned(),
-            every_ms: 3_600_000,
-            endpoint: endpoint.clone(),
-            access_key: new_key.to_owned(),
-            secret_key: "secret".to_owned(),
-            ..AddBackupPlaceRequest::default()
-        };
-        match cluster.client().send(&request, Api::add_backup_place).await {
-            Ok(_) => assert_eq!(new_key, expected),
-            Err(error) => {
-                assert!(new_key != expected && error.to_string().contains("AccessDenied"), "{error}");
+    let stored = || cluster.log.state().backup_destinations.get("offsite").cloned();
+    let settings = || stored().map(|d| (d.target, d.interval, d.is_write_only));
+    let change = AddBackupPlaceRequest { name: "offsite".to_owned(), ..AddBackupPlaceRequest::default() };
+    let with_key = |access_key: &str| AddBackupPlaceRequest {
+        access_key: access_key.to_owned(),
+        secret_key: "secret".to_owned(),
+        ..change.clone()
+    };
+    let first = AddBackupPlaceRequest { to: "s3://shop/temps".to_owned(), endpoint, ..with_key("writer") };
+    let declared = AddBackupPlaceRequest { is_write_only: Some(true), ..first.clone() };
+    let check_refused = async |request: AddBackupPlaceRequest, outcome: Result<(), &str>, reason: &str| {
+        let before = settings();
+        let error = add(&cluster, &request, outcome).await.unwrap_err();
+        assert!(error.contains(reason), "{error}");
+        assert_eq!(settings(), before);
+    };
+
+    check_refused(change.clone(), Ok(()), "there is no backup destination").await;
+    check_refused(first, Ok(()), "add --write-only").await;
+    check_refused(declared.clone(), Err("it is full"), "was not added: the backup to offsite failed").await;
+    add(&cluster, &declared, Ok(())).await.unwrap();
+    let target = stored().unwrap().target;
+    add(&cluster, &AddBackupPlaceRequest { every_ms: 3_600_000, ..change.clone() }, Ok(())).await.unwrap();
+    assert_eq!(settings(), Some((target, 3_600_000, true)));
+
+    check_refused(with_key("wrong"), Ok(()), "AccessDenied").await;
+    check_refused(with_key("no-bucket"), Ok(()), "NoSuchBucket").await;
+    check_refused(with_key("writer-2"), Err("it is full"), "keeps its current key").await;
+    let moved = AddBackupPlaceRequest { to: "s3://shop/other".to_owned(), ..change.clone() };
+    check_refused(moved, Ok(()), "--accept abandon:offsite").await;
+    // The stored secret key signs no request to another endpoint.
+    let accept = vec!["abandon:offsite".to_owned()];
+    let elsewhere = AddBackupPlaceRequest { endpoint: start_store().await, accept, ..change.clone() };
+    check_refused(elsewhere, Ok(()), "needs an access key and a secret key").await;
+    add(&cluster, &with_key("writer-2"), Ok(())).await.unwrap();
+    assert!(matches!(settings(),
+        Some((BackupTarget::Bucket { access_key, .. }, 3_600_000, true)) if access_key == "writer-2"));
+}
+
+/// Sends the request, and records `outcome` for each backup that it makes due, as the leader would.
+pub(super) async fn add(
+    cluster: &Cluster,
+    request: &AddBackupPlaceRequest,
+    outcome: Result<(), &str>,
+) -> Result<(), String> {
+    let mut changes = cluster.log.changes();
+    let leader = async {
+        while changes.changed().await.is_ok() {
+            let state = cluster.log.state();
+            if state.backup_destinations.get(&request.name).is_some_and(|d| d.due_at <= state.clock) {
+                let outcome = outcome.map(|()| SavedBackup::default()).map_err(str::to_owned);
+                let name = request.name.clone();
+                cluster.write(Command::Backups(BackupCommand::Attempted { name, outcome })).await;
             }
         }
-        let stored = cluster.log.state().backup_destinations["offsite"].target.clone();
-        assert!(matches!(&stored, BackupTarget::Bucket { access_key, .. } if access_key == expected));
+    };
+    let client = cluster.client();
+    tokio::select! {
+        response = client.send(request, Api::add_backup_place) => response.map(drop).map_err(|e| e.to_string()),
+        () = leader => panic!("the log has closed"),
     }
 }
 
 /// Starts a store that allows only uploads with the key `writer`, and returns its endpoint.
-async fn start_store() -> String {
+pub(super) async fn start_store() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {

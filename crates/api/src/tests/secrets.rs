@@ -82,19 +82,15 @@ async fn never_returns_registry_or_bucket_credentials() {
     let destination_request = AddBackupPlaceRequest {
         name: "offsite".to_owned(),
         to: "s3://shop/temps/".to_owned(),
-        every_ms: 3_600_000,
-        access_key: "AK".to_owned(),
+        endpoint: super::backups::start_store().await,
+        access_key: "writer".to_owned(),
+        is_write_only: Some(true),
         secret_key: SECRET_VALUE.to_owned(),
         ..AddBackupPlaceRequest::default()
     };
-    let add_destination = || {
-        client.call(|mut api| {
-            let request = destination_request.clone();
-            async move { api.add_backup_place(request).await }
-        })
-    };
+    let add_destination = || super::backups::add(&cluster, &destination_request, Ok(()));
     let error = add_destination().await.unwrap_err();
-    assert!(error.to_string().contains("temps cluster recovery-key"), "{error}");
+    assert!(error.contains("temps cluster recovery-key"), "{error}");
     let key = RecoverySecret::random();
     cluster
         .write(Command::SetRecoveryKey { recipient: key.recipient(), verifier: key.verifying_key() })

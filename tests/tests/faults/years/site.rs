@@ -79,8 +79,6 @@ impl Site {
         }
         site.run(&format!("cluster recovery-key --file {}", site.path(RECOVERY_KEY)))?;
         site.run(&format!("backups add nas --to {}", site.path(DESTINATION)))?;
-        site.await_json("backups list", |list| list["places"][0]["last"].is_object())?;
-        site.run("backups protect nas -y")?;
         Ok(site)
     }
 

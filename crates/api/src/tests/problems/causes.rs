@@ -11,8 +11,8 @@ use temps_core::databases;
 use temps_core::model::{
     Acme, Certificate, CertificateId, CertificateOrigin, CopyId, CronSchedule, DAY, DISK_FULL, DatabaseLink,
     DatabasePart, ErrorLines, FailingTask, Forge, Instance, JobSpec, Memory, Millis, NodeId, Order,
-    PartReport, ProcessSpec, Ratio, Redacted, Repository, RepositoryStatus, Role, UnsavedData, UnsavedKind,
-    WalArchiveStatus,
+    PartReport, ProcessSpec, Ratio, Redacted, Repository, RepositoryStatus, Role, SavedBackup, UnsavedData,
+    UnsavedKind, WalArchiveStatus,
 };
 use temps_core::problems::{Freshness, ProblemKind as Kind};
 use temps_ledger::wall_clock;
@@ -163,6 +163,16 @@ impl World {
             Kind::BackupOverdue => self.now += 2 * DAY,
             Kind::NotBackedUp => {
                 self.write(Command::Backups(BackupCommand::RemoveDestination { name: DESTINATION.into() }))
+            }
+            Kind::NotInDestination => {
+                let recipient = format!("age1{}", "z".repeat(58));
+                self.write(Command::SetRecoveryKey { recipient, verifier: digest("another key") });
+            }
+            Kind::Unprotected => {
+                let contents = temps_core::backups::contents(&self.state).map(Box::new);
+                let backup = SavedBackup { contents, is_write_only: true, ..SavedBackup::default() };
+                let name = DESTINATION.into();
+                self.write(Command::Backups(BackupCommand::Attempted { name, outcome: Ok(backup) }));
             }
             Kind::OldBackupPassword => self.write(Command::Volumes(VolumeCommand::RotateKey)),
             Kind::RecoveryUnfinished => self.recover(|data| data.images.clear()),

@@ -122,7 +122,8 @@ impl Case<'_> {
     async fn check_status(&self) {
         let (code, output) = self.run("temps status --check").await;
         assert_eq!(code, self.exit_code(), "{output}");
-        assert_shows(&output, self.detail(), self.condition.is_problem());
+        let is_shown = self.condition.is_problem() || self.row.kind == Kind::NotInDestination;
+        assert_shows(&output, self.detail(), is_shown);
         self.check_json(&self.run("temps status --json").await.1);
 
         let (code, output) = self.run("temps status").await;
@@ -135,7 +136,10 @@ impl Case<'_> {
         assert_shows(
             &output,
             phrase,
-            !matches!(self.row.kind, Kind::NotBackedUp | Kind::FewNodes | Kind::NoChannel),
+            !matches!(
+                self.row.kind,
+                Kind::NotBackedUp | Kind::NotInDestination | Kind::FewNodes | Kind::NoChannel
+            ),
         );
     }
 

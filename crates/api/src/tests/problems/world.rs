@@ -238,7 +238,6 @@ impl World {
             is_write_only: false,
         }));
         self.back_up();
-        self.write(Command::Backups(BackupCommand::Protect { name: name() }));
         self.back_up();
     }
 

@@ -1,5 +1,7 @@
 //! What would be lost with the machines, and when the cluster saves a backup.
 
+mod protection;
+
 use super::{Cluster, web_spec, with_first_release};
 use crate::backups::exposure::{self, DataKind, Loss};
 use crate::backups::{images, status};
@@ -20,6 +22,11 @@ fn recovery_key(letter: &str) -> Command {
 
 impl Cluster {
     pub(super) fn add_bucket(&mut self, prefix: &str) {
+        self.name_bucket(prefix);
+        self.save_cluster_backup();
+    }
+
+    fn name_bucket(&mut self, prefix: &str) {
         self.try_write(recovery_key("q")).unwrap();
         let target = BackupTarget::Bucket {
             endpoint: "https://s3.test".to_owned(),
@@ -36,11 +43,6 @@ impl Cluster {
             interval: DAY,
             is_write_only: false,
         }));
-        self.save_cluster_backup();
-    }
-
-    pub(super) fn protect(&mut self) {
-        self.write(Command::Backups(BackupCommand::Protect { name: "offsite".to_owned() }));
     }
 
     fn is_cluster_backup_due(&self) -> bool {
@@ -59,7 +61,7 @@ impl Cluster {
         });
         self.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
         self.now += 2_000;
-        assert!(!self.is_cluster_backup_due());
+        assert!(self.state.backup_destinations["offsite"].due_at > self.now);
     }
 
     pub(super) fn back_up_database(&mut self) {
@@ -112,7 +114,6 @@ fn volumes_are_off_site_once_the_bucket_has_them_and_the_way_to_them() {
     assert!(!is_due(&cluster, 15 * MINUTE));
 
     cluster.add_bucket("temps");
-    cluster.protect();
     assert!(is_due(&cluster, 15 * MINUTE));
     cluster.back_up();
     assert_eq!(cluster.losses(DataKind::Volumes)[1], Loss::Everything);
@@ -139,7 +140,6 @@ fn database_is_off_site_only_once_the_bucket_has_its_key() {
     let mut cluster = Cluster::with_database();
     cluster.add_bucket("temps");
     assert_eq!(cluster.losses(DataKind::Database), [Loss::Nothing, Loss::Everything]);
-    cluster.protect();
     cluster.advance(121_000);
     cluster.back_up_database();
     assert_eq!(cluster.losses(DataKind::Database)[1], Loss::Everything);
@@ -153,6 +153,7 @@ fn database_is_off_site_only_once_the_bucket_has_its_key() {
 fn other_changes_are_saved_within_five_minutes_and_failures_are_problems() {
     let mut cluster = with_first_release();
     cluster.add_bucket("temps");
+    cluster.save_cluster_backup();
     cluster.now += 60 * MINUTE;
     cluster.write(Command::CreateProject { name: "blog".to_owned() });
     assert!(!cluster.is_cluster_backup_due());
@@ -186,7 +187,6 @@ fn removal_of_a_lost_node_with_the_backups_of_a_database_says_what_force_does() 
 fn destination_with_data_cannot_be_declared_write_only() {
     let mut cluster = Cluster::with_deployment(web_spec(1));
     cluster.add_bucket("temps");
-    cluster.protect();
     let (name, target) = ("offsite".to_owned(), cluster.state.backup_destinations["offsite"].target.clone());
     let add = BackupCommand::AddDestination { name, target, interval: DAY, is_write_only: true };
     let refusal = cluster.try_write(Command::Backups(add)).unwrap_err();
@@ -197,8 +197,7 @@ fn destination_with_data_cannot_be_declared_write_only() {
 fn images_are_off_site_with_the_backup_that_names_them_and_expire_a_week_after_their_use() {
     let mut cluster = Cluster::with_deployment(web_spec(1));
     cluster.add_bucket("temps");
-    assert_eq!(cluster.save_images(), "", "the key of this bucket may be write-only");
-    cluster.protect();
+    assert_eq!(cluster.save_images(), "a");
     for (digest, saved) in [('b', "ab"), ('c', "abc")] {
         cluster.deploy_runnable(digest, web_spec(1));
         cluster.advance(121_000);
@@ -219,7 +218,6 @@ fn images_are_off_site_with_the_backup_that_names_them_and_expire_a_week_after_t
 fn full_destination_keeps_only_the_images_that_its_last_backup_may_need() {
     let mut cluster = Cluster::with_deployment(web_spec(1));
     cluster.add_bucket("temps");
-    cluster.protect();
     for digest in ['b', 'c', 'd'] {
         cluster.deploy_runnable(digest, web_spec(1));
         cluster.advance(121_000);
@@ -243,7 +241,6 @@ fn images_that_are_never_uploaded_become_overdue() {
     let mut cluster = Cluster::with_deployment(web_spec(1));
     cluster.add_bucket("temps");
     cluster.now += DAY;
-    cluster.protect();
     cluster.save_cluster_backup();
     assert_eq!(cluster.backup_fault("images", HOUR), None);
     cluster.now += DAY;

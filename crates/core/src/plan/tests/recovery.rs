@@ -16,7 +16,6 @@ const RUNNING: Progress = Progress::Done("running");
 impl Cluster {
     fn protected(mut self) -> Self {
         self.add_bucket("temps");
-        self.protect();
         self.advance(121_000);
         self
     }
