@@ -1,5 +1,6 @@
 //! Moves, failovers, backups and restores of volumes and managed databases.
 
+mod backup_move;
 mod backup_storage;
 mod container_data;
 mod database_access;
