@@ -6,19 +6,20 @@ use temps_identity::token::ApiToken;
 use temps_wire::client::Client;
 
 use crate::exit::{Code, Failure};
-use crate::settings::{Origin, Settings, not_logged_in_error};
+use crate::settings::{Origin, Settings};
 
 /// Creates a client for the configured cluster. The client connects lazily.
 pub(crate) fn client_from_settings(settings: &Settings) -> Result<Client, Failure> {
-    let endpoints = settings.endpoints().value;
+    let (token, endpoints) = (token_from_settings(settings)?, settings.endpoints().value);
     if endpoints.is_empty() {
-        return Err(not_logged_in_error(&settings.context().value));
+        return Err(settings.not_logged_in_error());
     }
-    Ok(connect(endpoints, &token_from_settings(settings)?, settings))
+    Ok(connect(endpoints, &token, settings))
 }
 
 pub(crate) fn token_from_settings(settings: &Settings) -> Result<ApiToken, Failure> {
-    let token = settings.token()?.ok_or_else(|| not_logged_in_error(&settings.context().value))?;
+    settings.check_cluster()?;
+    let token = settings.token()?.ok_or_else(|| settings.not_logged_in_error())?;
     parse_token(&token.value, &token.origin)
 }
 

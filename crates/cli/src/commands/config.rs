@@ -6,7 +6,7 @@ use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::{ColourChoice, Table};
 use crate::settings::Setting;
-use temps_project::{Directory, file};
+use temps_project::file;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum ConfigCommand {
@@ -70,8 +70,7 @@ fn show(console: &mut Console, origin: bool) -> Result<Code, Failure> {
 
 fn setting_rows(console: &Console) -> Result<Vec<SettingRow>, Failure> {
     let settings = &console.settings;
-    let path = console.cwd.join(file::NAME);
-    let project_in_file = file::project_name(&Directory::local(&console.cwd)).map(|name| (name, path));
+    settings.check_cluster()?;
     let unset_row = |name| SettingRow { name, value: "-".to_owned(), origin: "not set".to_owned() };
     let color_name = |choice| match choice {
         ColourChoice::Auto => "auto".to_owned(),
@@ -89,8 +88,8 @@ fn setting_rows(console: &Console) -> Result<Vec<SettingRow>, Failure> {
         settings
             .token()?
             .map_or(unset_row("token"), |token| SettingRow::new("token", token, |_| "***".to_owned())),
-        settings
-            .project(None, project_in_file)
+        console
+            .selected_project(None)?
             .map_or(unset_row("project"), |project| SettingRow::new("project", project, |name| name)),
         SettingRow::new("environment", settings.environment(None), |name| name),
         SettingRow::new("color", settings.color(), color_name),

@@ -27,15 +27,8 @@ pub(super) fn run(console: &mut Console, command: ContextCommand) -> Result<Code
 }
 
 fn switch_context(console: &mut Console, name: String) -> Result<Code, Failure> {
+    console.settings.require_context(&name)?;
     let user_config = &mut console.settings.user_file;
-    if !user_config.contexts.contains_key(&name) {
-        let names: Vec<&str> = user_config.contexts.keys().map(String::as_str).collect();
-        let help = match names.is_empty() {
-            true => "no contexts yet; run `temps login`".to_owned(),
-            false => format!("known: {}", names.join(", ")),
-        };
-        return Err(Failure::usage(format!("there is no context \"{name}\"")).help(help));
-    }
     user_config.context = Some(name.clone());
     user_config.store(&console.settings.paths.config)?;
     if console.screen.is_json() {
@@ -43,7 +36,17 @@ fn switch_context(console: &mut Console, name: String) -> Result<Code, Failure> 
     } else {
         console.screen.print(&format!("Switched to context {name}."))?;
     }
+    warn_if_overridden(console, &name);
     Ok(Code::Success)
+}
+
+/// Warns if variables keep the next command from using the context `name`.
+pub(super) fn warn_if_overridden(console: &mut Console, name: &str) {
+    for variable in ["TEMPS_CONTEXT", "TEMPS_ENDPOINTS", "TEMPS_TOKEN"] {
+        if console.settings.env_vars.get(variable).is_some_and(|value| value != name) {
+            console.screen.warn(&format!("{variable} overrides the context {name}; unset it"));
+        }
+    }
 }
 
 fn list(console: &mut Console) -> Result<Code, Failure> {

@@ -27,7 +27,7 @@ use self::wait::{Goal, follow};
 use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::ConfirmArgs;
+use crate::settings::{ConfirmArgs, Target};
 
 pub(super) use args::DatabasesCommand;
 
@@ -86,7 +86,8 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             )
         }
         DatabasesCommand::Unlink { database, project, environment, consent } => {
-            let environment = console.settings.environment(environment.as_deref()).value;
+            let target = Target { project, environment };
+            let (project, environment) = (console.project(&target)?, console.environment(&target)?);
             let links = fetch(&client, &database).await?.links;
             if !links.iter().any(|link| link.project == project && link.environment == environment) {
                 let reason = format!("there is no link from {project} ({environment}) to {database}");
@@ -101,7 +102,9 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             )?;
             let request = UnlinkDatabaseRequest { database, project, environment };
             client.send(&request, Api::unlink_database).await?;
-            console.print_result(&json!({ "database": request.database, "no_change": false }), "Unlinked.")
+            let UnlinkDatabaseRequest { database, project, environment } = request;
+            let text = escape(&format!("Unlinked {project} ({environment}) from {database}."));
+            console.print_result(&json!({ "database": database, "no_change": false }), &text)
         }
         DatabasesCommand::Rotate { database, now, wait, consent } => {
             access::rotate(console, RotateDatabaseRequest { database, now }, wait, consent).await

@@ -3,6 +3,7 @@
 //! The submodules also hold `temps deploy`, `temps restart`, `temps run` and `temps exec`.
 
 mod build_log;
+mod control;
 pub(super) mod deploy;
 pub(super) mod exec;
 pub(super) mod metrics;
@@ -15,24 +16,21 @@ pub(super) mod why;
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::model::EventType;
 use temps_core::text;
 use temps_core::version::FORMAT_0_17;
 use temps_deploy::outcome::describe_override;
 use temps_wire::client::Api;
-use temps_wire::proto::{
-    CancelRequest, Deployment, GetDeploymentRequest, ListDeploymentsRequest, PauseRequest, PromoteRequest,
-    ResumeRequest,
-};
+use temps_wire::proto::{Deployment, ListDeploymentsRequest};
 use temps_wire::wording::{commit, responses, timings};
 
 use super::project_argument::WithProject;
 use super::{Console, parse_deployment_number, parse_duration, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, Filter};
 use crate::{json, summary, timeline, watch};
 
+use control::Action;
 pub(super) use restart::{RestartArgs, restart};
 pub(super) use rollback::{RollbackArgs, rollback};
 use wait::{WaitArgs, report_or_wait};
@@ -46,7 +44,7 @@ pub enum DeploymentsCommand {
         #[arg(value_name = "PROJECT", conflicts_with = "project")]
         name: Option<String>,
         #[command(flatten)]
-        target: Target,
+        filter: Filter,
         /// Number of most recent deployments to show
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: u32,
@@ -108,33 +106,23 @@ pub enum DeploymentsCommand {
     Redeploy(redeploy::RedeployArgs),
     /// Cancel a deployment and roll back to the previous release
     Cancel {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: control::DeploymentArgs,
         #[command(flatten)]
         consent: ConfirmArgs,
     },
     /// Pause a deployment after its current step
-    Pause {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
-    },
+    Pause(control::DeploymentArgs),
     /// Resume a paused deployment
-    Resume {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
-    },
+    Resume(control::DeploymentArgs),
     /// Skip the wait at the current rollout step, or accept a live release that is still being monitored
     #[command(
         after_help = "After the last step, this ends the watch period or the probation of the deployment's release. The release\n\
         then counts as good, and is not rolled back automatically. `temps status --check` still reports failing requests."
     )]
     Promote {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: control::DeploymentArgs,
         /// Skip the waits at all remaining rollout steps
         #[arg(long)]
         all: bool,
@@ -194,9 +182,9 @@ pub(super) const EXIT_CODES_HELP: &str = "Exit codes:\n  0    live\n  3    faile
 
 pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> Result<Code, Failure> {
     match command {
-        DeploymentsCommand::List { name, target, limit } => {
+        DeploymentsCommand::List { name, filter, limit } => {
             console.settings.positional_project = name;
-            list(console, &target, limit).await
+            list(console, &filter, limit).await
         }
         DeploymentsCommand::Show { number } => show(console, number).await,
         DeploymentsCommand::Watch { number, timeout, until_live } => {
@@ -209,15 +197,13 @@ pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> R
         DeploymentsCommand::Timeline { number } => show_timeline(console, number).await,
         DeploymentsCommand::Metrics { number } => metrics::show(console, number).await,
         DeploymentsCommand::Redeploy(args) => redeploy::run(console, args).await,
-        DeploymentsCommand::Cancel { number, consent } => cancel(console, number, consent).await,
-        DeploymentsCommand::Pause { number } => {
-            send_control_action(console, number, ControlAction::Pause).await
+        DeploymentsCommand::Cancel { deployment, consent } => {
+            control::cancel(console, &deployment, consent).await
         }
-        DeploymentsCommand::Resume { number } => {
-            send_control_action(console, number, ControlAction::Resume).await
-        }
-        DeploymentsCommand::Promote { number, all } => {
-            send_control_action(console, number, ControlAction::Promote { all }).await
+        DeploymentsCommand::Pause(deployment) => control::send(console, &deployment, Action::Pause).await,
+        DeploymentsCommand::Resume(deployment) => control::send(console, &deployment, Action::Resume).await,
+        DeploymentsCommand::Promote { deployment, all } => {
+            control::send(console, &deployment, Action::Promote { all }).await
         }
         DeploymentsCommand::Rollback(args) => {
             let args = args.apply(console);
@@ -226,12 +212,9 @@ pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> R
     }
 }
 
-async fn list(console: &mut Console, target: &Target, limit: u32) -> Result<Code, Failure> {
-    let request = ListDeploymentsRequest {
-        project: console.optional_project(target)?.unwrap_or_default(),
-        environment: target.environment.clone().unwrap_or_default(),
-        limit,
-    };
+async fn list(console: &mut Console, filter: &Filter, limit: u32) -> Result<Code, Failure> {
+    let (project, environment) = console.filter(filter)?;
+    let request = ListDeploymentsRequest { project, environment, limit };
     let response = console.client()?.send(&request, Api::list_deployments).await?;
     if console.screen.is_json() {
         let deployments: Vec<_> = response.deployments.iter().map(json::deployment).collect();
@@ -359,79 +342,6 @@ async fn show_timeline(console: &mut Console, number: u64) -> Result<Code, Failu
     let (zone, colours) = (console.screen.options.zone.clone(), console.screen.options.stdout_colours);
     for event in &detail.events {
         console.screen.print(&timeline::format_event(event, &zone, colours))?;
-    }
-    Ok(Code::Success)
-}
-
-async fn cancel(console: &mut Console, number: u64, consent: ConfirmArgs) -> Result<Code, Failure> {
-    let confirm_mode = console.settings.confirm_mode(consent);
-    let client = console.client()?;
-    console.screen.confirm(
-        &format!("Cancel deployment #{number} and roll back to the previous release?"),
-        confirm_mode,
-    )?;
-    let request = CancelRequest { deployment: number };
-    let response = client.call(|mut api| async move { api.cancel(request).await }).await?;
-    if console.screen.is_json() {
-        let number = response.deployment;
-        console.screen.print_json(&json!({ "deployment": number, "cancelling": !response.no_change }))?;
-    } else if response.no_change {
-        console.screen.print(&format!("Deployment #{number} is already being cancelled or has finished."))?;
-    } else {
-        console.screen.print(&format!("Deployment #{number} is being cancelled."))?;
-        console.screen.note(&format!("Follow it with  temps deployments watch {number}"));
-    }
-    Ok(Code::Success)
-}
-
-/// An operator action on a deployment in progress.
-#[derive(Clone, Copy, Debug)]
-enum ControlAction {
-    Pause,
-    Resume,
-    Promote { all: bool },
-}
-
-async fn send_control_action(
-    console: &mut Console,
-    deployment: u64,
-    action: ControlAction,
-) -> Result<Code, Failure> {
-    let call = |mut api: Api| async move {
-        match action {
-            ControlAction::Pause => api.pause(PauseRequest { deployment }).await,
-            ControlAction::Resume => api.resume(ResumeRequest { deployment }).await,
-            ControlAction::Promote { all } => api.promote(PromoteRequest { deployment, all }).await,
-        }
-    };
-    let client = console.client()?;
-    let response = client.call(call).await?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "deployment": deployment, "no_change": response.no_change }))?;
-        return Ok(Code::Success);
-    }
-    if let ControlAction::Promote { .. } = action
-        && let Ok(detail) =
-            client.send(&GetDeploymentRequest { number: deployment }, Api::get_deployment).await
-        && detail.events.iter().any(|event| event.kind() == Some(EventType::ReleasePromoted))
-    {
-        console.screen.print(&format!(
-            "The release of deployment #{deployment} is kept, and will not be rolled back automatically."
-        ))?;
-        return Ok(Code::Success);
-    }
-    let status = match (action, response.no_change) {
-        (ControlAction::Pause, false) => "will pause after its current step",
-        (ControlAction::Pause, true) => "is already paused",
-        (ControlAction::Resume, false) => "continues",
-        (ControlAction::Resume, true) => "is not paused",
-        (ControlAction::Promote { all: false }, false) => "continues with its next step",
-        (ControlAction::Promote { all: true }, false) => "continues and skips all remaining hold times",
-        (ControlAction::Promote { .. }, true) => "is not waiting between steps",
-    };
-    console.screen.print(&format!("Deployment #{deployment} {status}."))?;
-    if let (ControlAction::Pause, false) = (action, response.no_change) {
-        console.screen.note(&format!("Resume it with  temps deployments resume {deployment}"));
     }
     Ok(Code::Success)
 }

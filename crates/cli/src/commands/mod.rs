@@ -14,6 +14,7 @@ mod nodes;
 mod project_argument;
 mod projects;
 mod routing;
+mod target;
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -27,13 +28,13 @@ use std::process::ExitCode;
 use jiff::tz::TimeZone;
 use temps_core::text::parse::duration;
 use temps_deploy::{legacy_defaults, needs, port};
-use temps_project::{Directory, file, names};
 use temps_wire::client::Client;
 
 use crate::connection;
 use crate::exit::{Code, Failure, finish};
 use crate::screen::{OutputFormat, OutputOptions, Screen, detect_options};
-use crate::settings::{EnvVars, GlobalArgs, Settings, Target};
+use crate::settings::{EnvVars, GlobalArgs, Settings};
+use target::no_project_error;
 
 pub use backups::{BackupSearch, Destination, FoundBackup, RecoverArgs, RecoveryRequest, recover};
 
@@ -220,25 +221,43 @@ impl Console {
     }
 
     pub(crate) async fn execute(&mut self, command: Commands, root: clap::Command) -> Result<Code, Failure> {
-        let needs_no_refresh = matches!(
-            command,
+        let uses_cluster = match &command {
             Commands::Login(_)
-                | Commands::Logout(_)
-                | Commands::Context(_)
-                | Commands::Config(_)
-                | Commands::Completions { .. }
-                | Commands::Man(_)
-                | Commands::Init(_)
-                | Commands::Import(_)
-                | Commands::Cluster(nodes::cluster::ClusterCommand::Create(_))
-                | Commands::Nodes(nodes::NodesCommand::Add(_) | nodes::NodesCommand::Upgrade(_))
-        );
+            | Commands::Logout(_)
+            | Commands::Context(_)
+            | Commands::Config(_)
+            | Commands::Completions { .. }
+            | Commands::Man(_)
+            | Commands::Import(_)
+            | Commands::Cluster(nodes::cluster::ClusterCommand::Create(_)) => false,
+            Commands::Init(args) => args.provisions(),
+            _ => true,
+        };
+        let uses_ssh =
+            matches!(command, Commands::Nodes(nodes::NodesCommand::Add(_) | nodes::NodesCommand::Upgrade(_)));
+        if let Commands::GitRemote(args) = &command {
+            self.settings.globals.context = args.context().or(self.settings.globals.context.take());
+        }
+        if uses_cluster {
+            self.name_cluster()?;
+        }
         let code = self.dispatch(command, root).await?;
-        if !needs_no_refresh {
+        if uses_cluster && !uses_ssh {
             nodes::known_nodes::refresh_if_stale(self).await;
             nodes::authority::pin_next_ca(self)?;
         }
         Ok(code)
+    }
+
+    /// Makes every question name the cluster. Somebody who has several is told at once which one is used.
+    fn name_cluster(&mut self) -> Result<(), Failure> {
+        self.settings.check_cluster()?;
+        let name = self.settings.cluster_name();
+        if self.settings.has_several_clusters() {
+            self.screen.note(&format!("Using the {name}."));
+        }
+        self.screen.cluster = Some(name);
+        Ok(())
     }
 
     async fn dispatch(&mut self, command: Commands, root: clap::Command) -> Result<Code, Failure> {
@@ -325,29 +344,6 @@ impl Console {
         self.client = OnceCell::from(client);
     }
 
-    /// Resolves the project name from the arguments, the settings or `temps.toml`. Returns `None` if no
-    /// project is specified.
-    fn optional_project(&self, target: &Target) -> Result<Option<String>, Failure> {
-        let path = self.cwd.join(file::NAME);
-        let project_in_file = file::project_name(&Directory::local(&self.cwd)).map(|name| (name, path));
-        let project =
-            self.settings.project(target.project.as_deref(), project_in_file).map(|project| project.value);
-        if let Some(name) = &project {
-            names::check("project", name).map_err(Failure::usage)?;
-        }
-        Ok(project)
-    }
-
-    fn project(&self, target: &Target) -> Result<String, Failure> {
-        self.optional_project(target)?.ok_or_else(no_project_error)
-    }
-
-    fn environment(&self, target: &Target) -> Result<String, Failure> {
-        let name = self.settings.environment(target.environment.as_deref()).value;
-        names::check("environment", &name).map_err(Failure::usage)?;
-        Ok(name)
-    }
-
     fn print_completions(
         &mut self,
         shell: clap_complete::Shell,
@@ -359,11 +355,6 @@ impl Console {
         self.screen.write_stdout(&script)?;
         Ok(Code::Success)
     }
-}
-
-fn no_project_error() -> Failure {
-    Failure::usage("no project specified")
-        .help("pass -p NAME, or run this command in a directory with a temps.toml")
 }
 
 /// A command-line argument that may contain a secret and is never printed. `Debug` redacts the value. Parsing

@@ -20,20 +20,13 @@ use temps_wire::states::{KeptState, VolumeState};
 use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, Filter, Target};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum VolumesCommand {
-    /// List the volumes of all projects, with their size, node and last backup
+    /// List volumes, with their size, node and last backup
     #[command(visible_alias = "ls")]
-    List {
-        /// Only this project
-        #[arg(short, long, value_name = "NAME")]
-        project: Option<String>,
-        /// Only this environment
-        #[arg(short, long, value_name = "NAME")]
-        environment: Option<String>,
-    },
+    List(Filter),
     /// Show an application's volumes and their backups, and its recent backup, restore and move operations
     Show(Target),
     /// Back up an application's volumes now
@@ -103,10 +96,10 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
     versions::require(console, VOLUMES_FORMAT, "`temps volumes`").await?;
     let client = console.client()?;
     match command {
-        VolumesCommand::List { project, environment } => {
+        VolumesCommand::List(filter) => {
+            let (project, environment) = console.filter(&filter)?;
             let ListVolumesResponse { environments: sets, kept } =
-                fetch_with_kept(&client, &project.unwrap_or_default(), &environment.unwrap_or_default())
-                    .await?;
+                fetch_with_kept(&client, &project, &environment).await?;
             if console.screen.is_json() {
                 let sets: Vec<_> = sets.iter().map(view::set_json).collect();
                 let kept: Vec<_> = kept.iter().map(kept::to_json).collect();

@@ -6,7 +6,8 @@ use crate::screen::ColourChoice;
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
-    /// Cluster context to use; see `temps context list` [env: TEMPS_CONTEXT]
+    /// Cluster context to use, even if TEMPS_ENDPOINTS and TEMPS_TOKEN are set; see `temps context list`
+    /// [env: TEMPS_CONTEXT]
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
     /// Node to connect to instead of the context's nodes. If you give several, they are tried in order
@@ -31,6 +32,51 @@ pub struct Target {
     #[arg(short, long, value_name = "NAME")]
     pub(crate) project: Option<String>,
     /// Environment name [default: production] [env: TEMPS_ENVIRONMENT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) environment: Option<String>,
+}
+
+/// The flag that selects a project, for commands that apply to all of its environments.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct ProjectArg {
+    /// Project name; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) project: Option<String>,
+}
+
+impl From<ProjectArg> for Target {
+    fn from(ProjectArg { project }: ProjectArg) -> Self {
+        Self { project, environment: None }
+    }
+}
+
+/// Flags that narrow a list. What nothing selects is listed whole.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Filter {
+    #[command(flatten)]
+    pub(crate) project: ProjectFilter,
+    /// Only this environment [env: TEMPS_ENVIRONMENT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) environment: Option<String>,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct ProjectFilter {
+    /// Only this project; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) project: Option<String>,
+    /// Do not narrow the list by ./temps.toml, variables or your configuration
+    #[arg(long)]
+    pub(crate) all: bool,
+}
+
+/// Flags of a command whose argument, such as a deployment's number, already implies the target.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Owner {
+    /// Refuse unless it belongs to this project; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) project: Option<String>,
+    /// Refuse unless it belongs to this environment [env: TEMPS_ENVIRONMENT]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) environment: Option<String>,
 }

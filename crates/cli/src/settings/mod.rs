@@ -1,12 +1,14 @@
 //! Resolves CLI settings, in order of precedence: flag, `TEMPS_*` variable, `temps.toml`, the user's config
 //! file, default.
 //!
-//! Settings are resolved once, with all defaults filled in.
+//! `cluster` selects the cluster, and `target` the project and the environment.
 
+mod cluster;
 mod credentials;
 mod globals;
 mod node_cache;
 mod paths;
+mod target;
 #[cfg(test)]
 mod tests;
 mod user_file;
@@ -17,13 +19,13 @@ use std::path::PathBuf;
 
 pub(crate) use credentials::Credentials;
 pub use globals::GlobalArgs;
-pub(crate) use globals::{ConfirmArgs, Target};
+pub(crate) use globals::{ConfirmArgs, Filter, Owner, ProjectArg, ProjectFilter, Target};
 pub(crate) use node_cache::NodeCache;
 pub(crate) use paths::ConfigPaths;
 pub(crate) use temps_deploy::job::PRODUCTION;
 pub(crate) use user_file::{Context, UserConfig, replace_private_file, write_private_file};
 
-use crate::exit::{Code, Failure};
+use crate::exit::Failure;
 use crate::screen::{ColourChoice, ConfirmMode};
 
 pub(crate) const DEFAULT_CONTEXT: &str = "default";
@@ -55,7 +57,7 @@ pub(crate) struct Setting<T> {
 }
 
 impl<T> Setting<T> {
-    fn new(value: T, origin: Origin) -> Self {
+    pub(crate) fn new(value: T, origin: Origin) -> Self {
         Self { value, origin }
     }
 }
@@ -109,84 +111,6 @@ impl Settings {
         Ok(Self { globals, env_vars, paths, user_file, node_cache, positional_project: None })
     }
 
-    pub(crate) fn context(&self) -> Setting<String> {
-        if let Some(name) = &self.globals.context {
-            return Setting::new(name.clone(), Origin::Flag("--context"));
-        }
-        if let Some(name) = self.env_vars.get("TEMPS_CONTEXT") {
-            return Setting::new(name, Origin::Variable("TEMPS_CONTEXT"));
-        }
-        match &self.user_file.context {
-            Some(name) => Setting::new(name.clone(), Origin::File(self.paths.config.clone())),
-            None => Setting::new(DEFAULT_CONTEXT.to_owned(), Origin::Default),
-        }
-    }
-
-    /// Returns the endpoints in the order to try them. The list is empty if the user is not logged in.
-    pub(crate) fn endpoints(&self) -> Setting<Vec<String>> {
-        if !self.globals.endpoints.is_empty() {
-            return Setting::new(self.globals.endpoints.clone(), Origin::Flag("--endpoint"));
-        }
-        if let Some(endpoint_list) = self.env_vars.get("TEMPS_ENDPOINTS") {
-            let endpoints = endpoint_list
-                .split(',')
-                .map(str::trim)
-                .filter(|e| !e.is_empty())
-                .map(str::to_owned)
-                .collect();
-            return Setting::new(endpoints, Origin::Variable("TEMPS_ENDPOINTS"));
-        }
-        match self.user_file.contexts.get(&self.context().value) {
-            Some(context) => {
-                let endpoints = self.node_cache.merge(&self.context().value, &context.endpoints);
-                Setting::new(endpoints, Origin::File(self.paths.config.clone()))
-            }
-            None => Setting::new(Vec::new(), Origin::Default),
-        }
-    }
-
-    /// Returns the API token, or `None` if the user is not logged in.
-    pub(crate) fn token(&self) -> Result<Option<Setting<String>>, Failure> {
-        if let Some(token) = self.env_vars.get("TEMPS_TOKEN") {
-            return Ok(Some(Setting::new(token, Origin::Variable("TEMPS_TOKEN"))));
-        }
-        let credentials = Credentials::load(&self.paths.credentials)?;
-        let token = credentials.tokens.get(&self.context().value).cloned();
-        Ok(token.map(|token| Setting::new(token, Origin::File(self.paths.credentials.clone()))))
-    }
-
-    /// Resolves the project name. `file` holds the project name from the working directory's `temps.toml` and
-    /// the path of that file.
-    pub(crate) fn project(
-        &self,
-        flag: Option<&str>,
-        file: Option<(String, PathBuf)>,
-    ) -> Option<Setting<String>> {
-        if let Some(name) = flag {
-            return Some(Setting::new(name.to_owned(), Origin::Flag("-p")));
-        }
-        if let Some(name) = &self.positional_project {
-            return Some(Setting::new(name.clone(), Origin::Flag("the command line")));
-        }
-        if let Some(name) = self.env_vars.get("TEMPS_PROJECT") {
-            return Some(Setting::new(name, Origin::Variable("TEMPS_PROJECT")));
-        }
-        file.map(|(name, path)| Setting::new(name, Origin::File(path)))
-    }
-
-    pub(crate) fn environment(&self, flag: Option<&str>) -> Setting<String> {
-        if let Some(name) = flag {
-            return Setting::new(name.to_owned(), Origin::Flag("-e"));
-        }
-        if let Some(name) = self.env_vars.get("TEMPS_ENVIRONMENT") {
-            return Setting::new(name, Origin::Variable("TEMPS_ENVIRONMENT"));
-        }
-        match &self.user_file.environment {
-            Some(name) => Setting::new(name.clone(), Origin::File(self.paths.config.clone())),
-            None => Setting::new(PRODUCTION.to_owned(), Origin::Default),
-        }
-    }
-
     pub(crate) fn color(&self) -> Setting<ColourChoice> {
         match (self.globals.color, self.user_file.color) {
             (Some(choice), _) => Setting::new(choice, Origin::Flag("--color")),
@@ -212,9 +136,4 @@ impl Settings {
             ConfirmMode::Prompt
         }
     }
-}
-
-pub(crate) fn not_logged_in_error(context: &str) -> Failure {
-    Failure::new(Code::Forbidden, format!("not logged in (context \"{context}\")"))
-        .help("run `temps login ENDPOINT --token-stdin`, or set TEMPS_ENDPOINTS and TEMPS_TOKEN")
 }

@@ -67,6 +67,8 @@ pub struct Screen {
     /// Whether the command has its own SIGINT handler. If so, Ctrl-C no longer terminates the process, so a
     /// prompt must detect the key itself.
     pub handles_interrupts: bool,
+    /// The cluster that questions are about, such as `context prod`.
+    pub cluster: Option<String>,
 }
 
 impl Screen {
@@ -85,7 +87,7 @@ impl Screen {
         err: Box<dyn Write + Send>,
         options: OutputOptions,
     ) -> Self {
-        Self { input, out, err, options, handles_interrupts: false }
+        Self { input, out, err, options, handles_interrupts: false, cluster: None }
     }
 
     pub fn is_json(&self) -> bool {
@@ -217,15 +219,16 @@ impl Screen {
         if mode == ConfirmMode::AssumeYes {
             return Ok(None);
         }
+        let cluster = self.cluster.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
         if !self.options.is_tty.stdin {
             return Err(Failure::new(
                 Code::Usage,
-                format!("cannot ask for confirmation without a terminal: {question}"),
+                format!("cannot ask for confirmation without a terminal: {question}{cluster}"),
             )
             .help("add -y (or set TEMPS_YES=1) to skip the prompt"));
         }
         let styled_question = self.options.stderr_colours.paint(Tone::Strong, question);
-        write!(self.err, "{styled_question} {hint} ")?;
+        write!(self.err, "{styled_question}{cluster} {hint} ")?;
         self.err.flush()?;
         self.read_answer().map(Some)
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::{audit, model};
-use temps_project::names;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{AuditEntry, ListAuditRequest, ListAuditResponse};
 
@@ -13,6 +12,7 @@ use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
+use crate::settings::ProjectFilter;
 use crate::timeline;
 
 /// Number of entries fetched per request during verification.
@@ -30,9 +30,8 @@ const MAX_OBJECT_CHARS: usize = 200;
     Exit codes of --verify:\n  0  no entry was changed\n  1  an entry was changed"
 )]
 pub struct AuditArgs {
-    /// Only show entries for this project
-    #[arg(short, long, value_name = "NAME")]
-    project: Option<String>,
+    #[command(flatten)]
+    filter: ProjectFilter,
     /// Only show requests made by this token, user or node
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
@@ -51,13 +50,10 @@ pub(in crate::commands) async fn run(console: &mut Console, args: AuditArgs) -> 
     if args.verify {
         return verify_hash_chain(console).await;
     }
-    if let Some(project) = &args.project {
-        names::check("project", project).map_err(Failure::usage)?;
-    }
     let max_age_ms =
         args.since.map_or(Ok(0), |age| u64::try_from(age.as_millis())).map_err(Failure::usage)?;
     let request = ListAuditRequest {
-        project: args.project.unwrap_or_default(),
+        project: console.project_filter(&args.filter)?,
         by: args.by.unwrap_or_default(),
         since_ms: args.since.map_or(0, |_| timeline::now_ms().saturating_sub(max_age_ms)),
         limit: args.limit,

@@ -9,12 +9,12 @@ use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
 
 use super::grant;
 use crate::commands::nodes::known_nodes;
-use crate::commands::{Console, SecretArg, versions};
+use crate::commands::{Console, SecretArg, context, versions};
 use crate::connection;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::escape;
-use crate::settings::{Context, Credentials, DEFAULT_CONTEXT, Origin, Settings};
+use crate::settings::{Context, Credentials, DEFAULT_CONTEXT, Origin, Setting, Settings};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -57,7 +57,8 @@ pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -
     save(console, &context_name, args.endpoints, &token)?;
     let nodes = known_nodes::refresh(console, &client, &context_name).await;
     note_version_difference(console, &nodes);
-    print_identity(console, &identity, &context_name)
+    context::warn_if_overridden(console, &context_name);
+    print_identity(console, &identity, Some(&context_name))
 }
 
 pub(in crate::commands) fn save(
@@ -91,7 +92,10 @@ fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 pub(in crate::commands) fn logout(console: &mut Console, args: LogoutArgs) -> Result<Code, Failure> {
-    let context_name = console.settings.context().value;
+    let Setting { value: context_name, origin } = console.settings.context();
+    if origin != Origin::Default {
+        console.settings.require_context(&context_name)?;
+    }
     let paths = console.settings.paths.clone();
     let mut credentials = Credentials::load(&paths.credentials)?;
     let had_token = credentials.tokens.remove(&context_name).is_some();
@@ -122,9 +126,10 @@ pub(in crate::commands) fn logout(console: &mut Console, args: LogoutArgs) -> Re
 pub(in crate::commands) async fn whoami(console: &mut Console) -> Result<Code, Failure> {
     let client = console.client()?;
     let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
-    let context = console.settings.context().value;
+    let is_saved = matches!(console.settings.endpoints().origin, Origin::File(_));
+    let context = is_saved.then(|| console.settings.context().value);
     note_version_difference(console, &known_nodes::try_fetch_nodes(&client).await);
-    print_identity(console, &identity, &context)
+    print_identity(console, &identity, context.as_deref())
 }
 
 fn note_version_difference(console: &mut Console, nodes: &[Node]) {
@@ -133,7 +138,11 @@ fn note_version_difference(console: &mut Console, nodes: &[Node]) {
     }
 }
 
-fn print_identity(console: &mut Console, identity: &WhoAmIResponse, context: &str) -> Result<Code, Failure> {
+fn print_identity(
+    console: &mut Console,
+    identity: &WhoAmIResponse,
+    context: Option<&str>,
+) -> Result<Code, Failure> {
     if console.screen.is_json() {
         console.screen.print_json(&json!({
             "name": identity.name, "kind": text_or_null(&identity.kind), "role": text_or_null(&identity.role), "projects": identity.projects,
@@ -142,7 +151,9 @@ fn print_identity(console: &mut Console, identity: &WhoAmIResponse, context: &st
     } else {
         let (name, node) = (escape(&identity.name), escape(&identity.node));
         let roles = grant::describe_roles(&identity.role, &identity.projects);
-        console.screen.print(&format!("{name} ({roles}) at node {node}, context {context}"))?;
+        let cluster =
+            context.map_or_else(|| console.settings.cluster_name(), |name| format!("context {name}"));
+        console.screen.print(&format!("{name} ({roles}) at node {node}, {cluster}"))?;
     }
     Ok(Code::Success)
 }

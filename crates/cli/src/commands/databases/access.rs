@@ -13,16 +13,18 @@ use super::wait::{Goal, follow};
 use super::{Console, confirm, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::ConfirmArgs;
+use crate::settings::{ConfirmArgs, Target};
 
 pub(super) async fn to_link(console: &mut Console, args: &LinkArgs) -> Result<Option<DatabaseLink>, Failure> {
     if args.read_only || args.role.is_some() {
         versions::require(console, FORMAT_0_16, if args.read_only { "--read-only" } else { "--role" })
             .await?;
     }
-    Ok(args.project.clone().map(|project| DatabaseLink {
+    let target = Target { project: args.project.clone(), environment: args.environment.clone() };
+    let environment = console.environment(&target)?;
+    Ok(target.project.map(|project| DatabaseLink {
         project,
-        environment: console.settings.environment(args.environment.as_deref()).value,
+        environment,
         variable: args.variable.clone().unwrap_or_default(),
         pool: args.pool,
         role: args.role.clone().unwrap_or_default(),

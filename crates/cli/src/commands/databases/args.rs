@@ -60,10 +60,10 @@ pub enum DatabasesCommand {
     Unlink {
         /// The database's name
         database: String,
-        /// The application's project
+        /// The application's project; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
         #[arg(long = "from", alias = "for", value_name = "PROJECT")]
-        project: String,
-        /// The application's environment [default: production]
+        project: Option<String>,
+        /// The application's environment [default: production] [env: TEMPS_ENVIRONMENT]
         #[arg(short, long, value_name = "NAME")]
         environment: Option<String>,
         #[command(flatten)]
@@ -201,6 +201,7 @@ pub struct LinkArgs {
     #[arg(long = "for", value_name = "PROJECT")]
     pub(super) project: Option<String>,
     /// The application's environment; `preview` for all its previews [default: production]
+    /// [env: TEMPS_ENVIRONMENT]
     #[arg(short, long, value_name = "NAME", requires = "project")]
     pub(super) environment: Option<String>,
     /// Name of the secret that holds the URL [default: DATABASE_URL, or REDIS_URL for Valkey]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use temps_core::version::FORMAT_0_17;
 use temps_wire::client::{Api, Client, ClientError};
-use temps_wire::proto::{CommandInput, CommandOutput, StartCommand, TerminalSize};
+use temps_wire::proto::{CommandInput, CommandOutput, ExplainInstanceRequest, StartCommand, TerminalSize};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
@@ -76,7 +76,7 @@ pub struct ExecArgs {
 
 pub(in crate::commands) async fn run(console: &mut Console, args: RunArgs) -> Result<Code, Failure> {
     let RunArgs { command, deployment, process, common } = args;
-    let (project, environment) = (console.project(&common.target)?, console.environment(&common.target)?);
+    let (project, environment) = console.announce(&common.target)?;
     if deployment.is_some() {
         versions::require(console, FORMAT_0_17, "--deployment").await?;
     }
@@ -96,11 +96,16 @@ pub(in crate::commands) async fn exec(console: &mut Console, args: ExecArgs) -> 
     let ExecArgs { mut command, process, common } = args;
     let instance = command.first().and_then(|first| parse_instance_id(first).ok());
     let (project, environment) = match instance {
-        Some(_) => {
+        Some(instance) => {
             command.remove(0);
+            let explanation =
+                console.client()?.send(&ExplainInstanceRequest { instance }, Api::explain_instance).await?;
+            let owner = explanation.instance.unwrap_or_default();
+            let flags = (common.target.project.as_deref(), common.target.environment.as_deref());
+            console.check_owner(&owner.id, (&owner.project, &owner.environment), flags)?;
             (String::new(), String::new())
         }
-        None => (console.project(&common.target)?, console.environment(&common.target)?),
+        None => console.announce(&common.target)?,
     };
     let argv = strip_separator(command);
     if argv.is_empty() {

@@ -2,11 +2,11 @@
 
 use temps_core::version::FORMAT_0_17;
 use temps_deploy::review::{AcceptBy, Review};
-use temps_deploy::watch::get_deployment;
 use temps_wire::client::Api;
 use temps_wire::proto::{Deployment, RedeployRequest};
 
-use super::super::{Console, parse_deployment_number, versions};
+use super::super::{Console, versions};
+use super::control::DeploymentArgs;
 use super::{RepeatArgs, report_or_wait};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -20,23 +20,21 @@ use crate::screen::escape;
     Exit codes are the same as for `temps deployments watch`."
 )]
 pub struct RedeployArgs {
-    /// The deployment number
-    #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-    number: u64,
+    #[command(flatten)]
+    deployment: DeploymentArgs,
     #[command(flatten)]
     repeat: RepeatArgs,
 }
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
-    let (deployment, rebuild) = (args.number, args.repeat.rebuild);
+    let (deployment, rebuild) = (args.deployment.number, args.repeat.rebuild);
     if rebuild {
         versions::require(console, FORMAT_0_17, "--rebuild").await?;
     }
     let no_rollback = args.repeat.no_rollback.checked(console).await?;
     let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
     let client = console.client()?;
-    let Deployment { project, environment, .. } =
-        get_deployment(&client, deployment).await?.deployment.unwrap_or_default();
+    let Deployment { project, environment, .. } = args.deployment.find(console).await?.1;
     let mut request =
         RedeployRequest { deployment, rebuild, no_rollback, accept: args.repeat.accept.accept, seen: None };
     let review = Review::show(

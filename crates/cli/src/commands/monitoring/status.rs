@@ -11,28 +11,24 @@ use temps_wire::wording::{commit, machine, responses};
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
-use crate::settings::Target;
+use crate::settings::Filter;
 use crate::{json, summary, waits};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Shows the project named by -p or by the temps.toml in the current directory. If neither names a project, shows all projects."
+    after_help = "Shows every project and environment, unless a flag, a variable or ./temps.toml selects one."
 )]
 pub struct StatusArgs {
     #[command(flatten)]
-    target: Target,
+    filter: Filter,
     /// For monitoring: print only problems, and exit with 9 if there are any (8 if no node is reachable)
     #[arg(long)]
     check: bool,
 }
 
 pub(in crate::commands) async fn run(console: &mut Console, args: StatusArgs) -> Result<Code, Failure> {
-    let request = StatusRequest {
-        project: console.optional_project(&args.target)?.unwrap_or_default(),
-        // Read the `-e` flag directly instead of defaulting to production: without the flag, all environments
-        // are shown.
-        environment: args.target.environment.clone().unwrap_or_default(),
-    };
+    let (project, environment) = console.filter(&args.filter)?;
+    let request = StatusRequest { project, environment };
     let mut client = console.client()?;
     if args.check {
         // Suppress the client's warning about a missing quorum, because `--check` already lists that as a

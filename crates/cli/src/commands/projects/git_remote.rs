@@ -40,18 +40,24 @@ pub struct GitRemoteArgs {
     service: Option<String>,
 }
 
+impl GitRemoteArgs {
+    /// Returns the context that the URL names, as in `temps://CONTEXT@PROJECT`.
+    pub(in crate::commands) fn context(&self) -> Option<String> {
+        self.address().split_once('@').map(|(context, _)| context.to_owned())
+    }
+
+    fn address(&self) -> &str {
+        self.url.strip_prefix("temps://").unwrap_or(&self.url).trim_matches('/')
+    }
+}
+
 pub(in crate::commands) async fn run(console: &mut Console, args: GitRemoteArgs) -> Result<Code, Failure> {
-    let path = args.url.strip_prefix("temps://").unwrap_or(&args.url).trim_matches('/');
-    let (context, path) = match path.split_once('@') {
-        Some((context, path)) => (Some(context.to_owned()), path),
-        None => (None, path),
-    };
+    let path = args.address().split_once('@').map_or(args.address(), |(_, path)| path);
     let (project, directory) = path.split_once('/').unwrap_or((path, ""));
     if project.is_empty() {
         return Err(Failure::usage(format!("the remote URL {} has no project name", escape(&args.url)))
             .help("use a URL such as temps://my-app"));
     }
-    console.settings.globals.context = context.or_else(|| console.settings.globals.context.take());
     let mut input = console.screen.take_input();
     let start = StartCommand {
         project: project.to_owned(),

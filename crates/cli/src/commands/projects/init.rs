@@ -18,6 +18,7 @@ use crate::commands::needs::Application;
 use crate::commands::{Console, no_project_error};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
+use crate::settings::Target;
 
 const HELP: &str =
     "Detects how to build the application and what it needs, such as a database, migrations, volumes
@@ -36,7 +37,7 @@ pub struct InitArgs {
     /// The project's directory
     #[arg(default_value = ".")]
     directory: PathBuf,
-    /// The project's name [default: the directory's name]
+    /// The project's name [default: the directory's name] [env: TEMPS_PROJECT]
     #[arg(short, long, value_name = "NAME")]
     project: Option<String>,
     /// How to build the project [default: detected]
@@ -80,20 +81,26 @@ struct Setup {
     json: serde_json::Value,
 }
 
+impl InitArgs {
+    pub(in crate::commands) fn provisions(&self) -> bool {
+        self.provision || self.interactive
+    }
+}
+
 pub(in crate::commands) async fn run(console: &mut Console, args: &InitArgs) -> Result<Code, Failure> {
     let directory = Directory::local(console.cwd.join(&args.directory));
     if !directory.is_dir() {
         return Err(Failure::usage(format!("there is no directory `{}`", args.shown_directory()))
             .help("to name the project, use  temps init -p NAME"));
     }
-    let environment = console.settings.environment(args.environment.as_deref()).value;
-    names::check("environment", &environment).map_err(Failure::usage)?;
+    let environment =
+        console.environment(&Target { project: None, environment: args.environment.clone() })?;
     if args.interactive && !console.screen.options.is_tty.stdin {
         return Err(
             Failure::usage("--interactive needs a terminal").help("use --provision, which asks nothing")
         );
     }
-    let provisions = args.provision || args.interactive;
+    let provisions = args.provisions();
     let changes_file = args.builder.is_some() || args.command.is_some() || args.member.is_some();
     let mut setup = if args.force || directory.path().join(NAME).symlink_metadata().is_err() {
         write(console, args, &directory, &environment)?
@@ -156,8 +163,9 @@ fn write(
         let name = escape(&source.strip_prefix(directory.path()).unwrap_or(&source).display().to_string());
         format!("to use the settings in {name} instead:  temps import {} --force", args.shown_directory())
     });
+    let project = console.settings.project(args.project.as_deref(), None).map(|project| project.value);
     let options = InitOptions {
-        project: args.project.as_deref(),
+        project: project.as_deref(),
         builder: args.builder,
         command: args.command.as_deref(),
         member: args.member.as_deref(),

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde_json::json;
 use temps_core::version::MACHINES_FORMAT;
-use temps_project::names;
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    EnvironmentStatus, LifecycleChanged, ListProjectsRequest, RemainingVolume, RemoveEnvironmentRequest,
-    RemoveProjectRequest, StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
+    EnvironmentStatus, LifecycleChanged, RemainingVolume, RemoveEnvironmentRequest, RemoveProjectRequest,
+    StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
 };
+use temps_wire::states::Standing;
 
 use crate::commands::deployments::AcceptArgs;
 use crate::commands::{Console, versions};
@@ -56,9 +56,12 @@ pub struct RemoveArgs {
     /// The project
     #[arg(value_name = "PROJECT")]
     project: String,
-    /// Remove only this environment
+    /// Remove only this environment [env: TEMPS_ENVIRONMENT]
     #[arg(short, long, value_name = "NAME")]
     environment: Option<String>,
+    /// Remove the whole project, even if a variable or your configuration selects an environment
+    #[arg(long, conflicts_with = "environment")]
+    all: bool,
     #[command(flatten)]
     consent: ConfirmArgs,
 }
@@ -110,11 +113,9 @@ pub(in crate::commands) async fn start(console: &mut Console, args: StartArgs) -
 }
 
 pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Code, Failure> {
-    let RemoveArgs { project, environment, consent } = args;
-    names::check("project", &project).map_err(Failure::usage)?;
-    if let Some(name) = &environment {
-        names::check("environment", name).map_err(Failure::usage)?;
-    }
+    let RemoveArgs { project, environment, all, consent } = args;
+    let project = console.project(&Target { project: Some(project), environment: None })?;
+    let environment = console.selected_environment(environment.as_deref())?.filter(|_| !all).map(|e| e.value);
     let confirm_mode = console.settings.confirm_mode(consent);
     let environments = fetch_environments(console, &project, environment.as_deref()).await?;
     let subject =
@@ -143,7 +144,7 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
             "Waiting for running instances to stop; the removal continues if you interrupt this command.",
         );
     }
-    while target_exists(console, &project, environment.as_deref()).await? {
+    while is_being_removed(console, &project, environment.as_deref()).await? {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     if console.screen.is_json() {
@@ -254,14 +255,15 @@ async fn fetch_environments(
     Ok(console.client()?.send(&request, Api::status).await?.environments)
 }
 
-async fn target_exists(console: &Console, project: &str, environment: Option<&str>) -> Result<bool, Failure> {
-    let client = console.client()?;
-    let projects =
-        client.call(|mut api| async move { api.list_projects(ListProjectsRequest {}).await }).await?;
-    if !projects.names.iter().any(|name| name == project) {
-        return Ok(false);
-    }
-    let Some(environment) = environment else { return Ok(true) };
-    let statuses = fetch_environments(console, project, None).await?;
-    Ok(statuses.iter().any(|e| e.environment == environment))
+/// Returns whether the removal is unfinished. The name alone cannot tell, because it may be in use again.
+async fn is_being_removed(
+    console: &Console,
+    project: &str,
+    environment: Option<&str>,
+) -> Result<bool, Failure> {
+    Ok(fetch_environments(console, "", None).await?.iter().any(|e| {
+        e.project == project
+            && environment.is_none_or(|name| name == e.environment)
+            && e.standing() == Some(Standing::Removing)
+    }))
 }

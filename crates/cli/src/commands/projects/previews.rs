@@ -17,24 +17,20 @@ use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::{Table, escape};
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, ProjectArg, ProjectFilter, Target};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum PreviewsCommand {
     /// List previews and their URLs
     #[command(visible_alias = "ls")]
-    List {
-        /// Only list previews of this project
-        #[arg(short, long, value_name = "NAME")]
-        project: Option<String>,
-    },
+    List(ProjectFilter),
     /// Print a preview's URL, including its password, for a browser or a test
     #[command(after_help = "Examples:\n  temps previews open pr-42\n  curl \"$(temps previews open pr-42)\"")]
     Open {
         /// The preview's name, such as pr-42, or its branch name
         name: String,
         #[command(flatten)]
-        target: Target,
+        project: ProjectArg,
     },
     /// Remove a preview and its volumes
     #[command(visible_alias = "remove")]
@@ -43,7 +39,7 @@ pub enum PreviewsCommand {
         /// The preview's name, such as pr-42, or its branch name
         name: String,
         #[command(flatten)]
-        target: Target,
+        project: ProjectArg,
     },
     /// Approve and build the current commit of a pull request from a fork
     #[command(
@@ -55,12 +51,12 @@ pub enum PreviewsCommand {
         /// Full hash of the commit you reviewed; if omitted, the newest hash is shown and nothing is built
         commit: Option<String>,
         #[command(flatten)]
-        target: Target,
+        project: ProjectArg,
     },
     /// Generate a new password for all of a project's previews
     Password {
         #[command(flatten)]
-        target: Target,
+        project: ProjectArg,
     },
 }
 
@@ -69,9 +65,9 @@ pub(in crate::commands) async fn run(
     command: PreviewsCommand,
 ) -> Result<Code, Failure> {
     match command {
-        PreviewsCommand::List { project } => list(console, project).await,
-        PreviewsCommand::Open { name, target } => {
-            let project = console.project(&target)?;
+        PreviewsCommand::List(filter) => list(console, &filter).await,
+        PreviewsCommand::Open { name, project } => {
+            let project = console.project(&project.into())?;
             let preview = find_preview(console, &project, &name).await?;
             let url = url_with_login(&preview);
             if console.screen.is_json() {
@@ -83,8 +79,8 @@ pub(in crate::commands) async fn run(
             }
             Ok(Code::Success)
         }
-        PreviewsCommand::Rm { name, target } => {
-            let project = console.project(&target)?;
+        PreviewsCommand::Rm { name, project } => {
+            let project = console.project(&project.into())?;
             let environment = find_preview(console, &project, &name).await?.environment;
             let request = RemovePreviewRequest { project, environment };
             console.client()?.send(&request, Api::remove_preview).await?;
@@ -96,11 +92,11 @@ pub(in crate::commands) async fn run(
                 &format!("The preview {environment} of {project} was removed."),
             )
         }
-        PreviewsCommand::Approve { number, commit, target } => {
-            approve(console, number, commit, &target).await
+        PreviewsCommand::Approve { number, commit, project } => {
+            approve(console, number, commit, &project.into()).await
         }
-        PreviewsCommand::Password { target } => {
-            let project = console.project(&target)?;
+        PreviewsCommand::Password { project } => {
+            let project = console.project(&project.into())?;
             let request = RenewPreviewPasswordRequest { project };
             console.client()?.send(&request, Api::renew_preview_password).await?;
             let message = format!(
@@ -165,9 +161,9 @@ async fn find_preview(console: &Console, project: &str, name: &str) -> Result<Pr
     })
 }
 
-async fn list(console: &mut Console, project: Option<String>) -> Result<Code, Failure> {
-    let ListPreviewsResponse { previews, waiting } =
-        fetch_previews(console, project.as_deref().unwrap_or_default()).await?;
+async fn list(console: &mut Console, filter: &ProjectFilter) -> Result<Code, Failure> {
+    let project = console.project_filter(filter)?;
+    let ListPreviewsResponse { previews, waiting } = fetch_previews(console, &project).await?;
     if console.screen.is_json() {
         let previews: Vec<_> = previews
             .iter()
@@ -255,6 +251,6 @@ async fn approve(
         console,
         "approved",
         &request.commit,
-        &format!("Pull request {number} will be built from commit {short_commit}."),
+        &format!("Pull request {number} of {} will be built from commit {short_commit}.", request.project),
     )
 }

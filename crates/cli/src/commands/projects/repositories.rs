@@ -21,7 +21,7 @@ use crate::commands::versions::require;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, ProjectArg};
 use crate::timeline;
 
 /// How long `connect` waits for the cluster's first poll of the repository.
@@ -45,14 +45,14 @@ pub enum RepositoriesCommand {
     /// Check a repository for new commits now
     Sync {
         #[command(flatten)]
-        target: Target,
+        project: ProjectArg,
     },
     /// Stop deploying from a repository; running instances are not affected
     #[command(visible_aliases = ["remove", "disconnect"])]
     #[command(arg = ConfirmArgs::ignored())]
     Rm {
         #[command(flatten)]
-        target: Target,
+        project: ProjectArg,
     },
 }
 
@@ -90,7 +90,7 @@ pub struct ConnectArgs {
     #[arg(long)]
     allow_private: bool,
     #[command(flatten)]
-    target: Target,
+    project: ProjectArg,
 }
 
 pub(in crate::commands) async fn run(
@@ -103,19 +103,21 @@ pub(in crate::commands) async fn run(
             connect(console, request).await
         }
         RepositoriesCommand::List => list(console).await,
-        RepositoriesCommand::Sync { target } => {
-            let request = SyncRepositoryRequest { project: console.project(&target)? };
+        RepositoriesCommand::Sync { project } => {
+            let request = SyncRepositoryRequest { project: console.project(&project.into())? };
             console.client()?.send(&request, Api::sync_repository).await?;
-            print_result(console, &request.project, "The cluster is checking the repository for new commits.")
+            let text =
+                format!("The cluster is checking the repository of {} for new commits.", request.project);
+            print_result(console, &request.project, &text)
         }
-        RepositoriesCommand::Rm { target } => {
-            let request = DisconnectRepositoryRequest { project: console.project(&target)? };
+        RepositoriesCommand::Rm { project } => {
+            let request = DisconnectRepositoryRequest { project: console.project(&project.into())? };
             console.client()?.send(&request, Api::disconnect_repository).await?;
-            print_result(
-                console,
-                &request.project,
-                "Pushes to the repository are no longer deployed. Running instances are not affected.",
-            )
+            let text = format!(
+                "Pushes to the repository are no longer deployed to {}. Running instances are not affected.",
+                request.project
+            );
+            print_result(console, &request.project, &text)
         }
     }
 }
@@ -137,7 +139,7 @@ fn connect_request(console: &mut Console, args: ConnectArgs) -> Result<ConnectRe
     let (token, app_key) = (read(args.token_file)?, read(args.app_key_file)?);
     let root = args.root.map(|root| domains::read_pem(console, &root)).transpose()?;
     Ok(ConnectRepositoryRequest {
-        project: console.project(&args.target)?,
+        project: console.project(&args.project.into())?,
         url: args.url,
         forge: args.forge.unwrap_or_default(),
         directory: args.directory.unwrap_or_default(),

@@ -18,7 +18,7 @@ use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, Filter, Target};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum DomainsCommand {
@@ -43,10 +43,7 @@ pub enum DomainsCommand {
     },
     /// List domains and their certificates
     #[command(visible_alias = "ls")]
-    List {
-        #[command(flatten)]
-        target: Target,
-    },
+    List(Filter),
     /// Remove a domain, and its certificate unless that is still in use
     #[command(visible_alias = "remove")]
     #[command(arg = ConfirmArgs::ignored())]
@@ -77,7 +74,7 @@ pub(in crate::commands) async fn run(
 ) -> Result<Code, Failure> {
     match command {
         DomainsCommand::Add { name, cert, key, target } => add(console, name, cert.zip(key), &target).await,
-        DomainsCommand::List { target } => list(console, &target).await,
+        DomainsCommand::List(filter) => list(console, &filter).await,
         DomainsCommand::Rm { name, certificate } => remove(console, name, certificate).await,
         DomainsCommand::Verify { name, port } => verify(console, name, port).await,
     }
@@ -151,9 +148,8 @@ pub(in crate::commands) fn read_pem(console: &Console, path: &Path) -> Result<St
     text_file::read(&path).map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))
 }
 
-async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
-    let project = console.optional_project(target)?.unwrap_or_default();
-    let environment = target.environment.clone().unwrap_or_default();
+async fn list(console: &mut Console, filter: &Filter) -> Result<Code, Failure> {
+    let (project, environment) = console.filter(filter)?;
     let request = ListDomainsRequest { project, environment };
     let response = console.client()?.send(&request, Api::list_domains).await?;
     if console.screen.is_json() {

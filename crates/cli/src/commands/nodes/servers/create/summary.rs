@@ -125,11 +125,7 @@ async fn create_setup_code(client: &Client) -> Result<Option<String>, Failure> {
 
 /// Warns if the user's next command would not reach this cluster.
 async fn warn_about_login(console: &mut Console, nodes: &[NewNode], token: &ApiToken) {
-    for name in ["TEMPS_ENDPOINTS", "TEMPS_TOKEN"] {
-        if console.settings.env_vars.get(name).is_some() {
-            console.screen.warn(&format!("{name} overrides the new login; unset it"));
-        }
-    }
+    crate::commands::context::warn_if_overridden(console, &console.settings.context().value);
     if !join_all(nodes.iter().map(|node| api::is_reachable(&node.machine, token))).await.contains(&true) {
         let arguments = nodes[0].machine.ssh.target.arguments();
         let target = escape(&shlex::try_join(arguments.iter().map(String::as_str)).unwrap_or_default());
