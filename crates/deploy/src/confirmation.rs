@@ -6,33 +6,24 @@ use temps_wire::proto::ListProjectsRequest;
 use crate::exit::Failure;
 use crate::job::DeployJob;
 use crate::screen::{ConfirmMode, Screen, escape};
-use temps_project::file::closest_match;
 
 /// Common misspellings of `temps.toml`. `temps.toml.txt` occurs because some systems hide the last file
 /// extension.
 const MISSPELLED_FILE_NAMES: [&str; 4] = ["temps.toml.txt", "Temps.toml", "temps.tml", ".temps.toml"];
 
-/// Warns if the target project may be wrong.
+/// Warns if the target project may be wrong. Returns whether the project is new.
 pub(crate) async fn check_target(
     screen: &mut Screen,
     client: &Client,
     job: &DeployJob,
     confirm_mode: ConfirmMode,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     if confirm_mode == ConfirmMode::Prompt && !screen.options.is_tty.stdin {
         // There is no terminal to prompt on, so fail before contacting the cluster.
-        return screen.confirm(&confirmation_prompt(job), confirm_mode);
+        screen.confirm(&confirmation_prompt(job), confirm_mode)?;
     }
     warn_about_project_file(screen, job);
-    if let Some(project_names) = other_projects_if_new(client, &job.project).await? {
-        let similar_name = closest_match(&job.project, project_names.iter().map(String::as_str));
-        // Skip short names, which often look similar by chance.
-        let similar_name = similar_name.filter(|_| job.project.len() > 3);
-        let hint = similar_name
-            .map_or(String::new(), |name| format!("; a similar project exists: {}", escape(name)));
-        screen.note(&format!("This deployment creates project {}{hint}", job.project));
-    }
-    Ok(())
+    is_new(client, &job.project).await
 }
 
 pub(crate) fn confirmation_prompt(job: &DeployJob) -> String {
@@ -64,17 +55,16 @@ fn conflicting_name(job: &DeployJob) -> Option<&str> {
     job.file.project.as_deref().filter(|name| *name != job.project)
 }
 
-/// If `project` is new, returns the names of the existing projects. Otherwise returns `None`.
-async fn other_projects_if_new(client: &Client, project: &str) -> Result<Option<Vec<String>>, Failure> {
+async fn is_new(client: &Client, project: &str) -> Result<bool, Failure> {
     let result = client.call(|mut api| async move { api.list_projects(ListProjectsRequest {}).await }).await;
     match result {
-        Ok(response) => Ok(Some(response.names).filter(|names| !names.iter().any(|name| name == project))),
+        Ok(response) => Ok(!response.names.iter().any(|name| name == project)),
         // The deployment would hit the same error later, so fail now.
         Err(
             error @ (ClientError::Unreachable { .. }
             | ClientError::NoQuorum { .. }
             | ClientError::Unauthenticated { .. }),
         ) => Err(error.into()),
-        Err(_) => Ok(None),
+        Err(_) => Ok(false),
     }
 }

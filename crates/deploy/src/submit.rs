@@ -40,10 +40,17 @@ pub async fn submit(
     let SubmitOptions { confirm_mode, accept_by, supersede, no_rollback, idempotency_key, database_timeout } =
         options;
     let confirm_mode = if job.environment == PRODUCTION { confirm_mode } else { ConfirmMode::AssumeYes };
-    confirmation::check_target(screen, client, job, confirm_mode).await?;
+    let is_new_project = confirmation::check_target(screen, client, job, confirm_mode).await?;
     let prepare = async {
         let prepared = prepare(screen, client, job).await?;
         let comparison = client.send(&job.request(&prepared.source), Api::compare_deploy).await;
+        // A mistyped name is refused before anything is asked or uploaded.
+        if let Err(error @ ClientError::NotFound { .. }) = comparison {
+            return Err(error.into());
+        }
+        if is_new_project {
+            screen.note(&format!("This deployment creates project {}", job.project));
+        }
         if matches!(comparison, Err(ClientError::Unsupported { .. }))
             && !job.file.production_domains.is_empty()
         {

@@ -196,11 +196,6 @@ impl Layout {
         self.grant.global_role() >= Some(Role::Admin)
     }
 
-    /// Whether the user may deploy to every project, including new ones.
-    pub(super) fn can_deploy_all(&self) -> bool {
-        self.grant.global_role() >= Some(Role::Deployer)
-    }
-
     /// Whether the user may deploy to at least one project.
     pub(super) fn can_deploy_any(&self) -> bool {
         self.grant.highest_role() >= Some(Role::Deployer)

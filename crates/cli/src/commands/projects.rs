@@ -2,6 +2,7 @@
 //!
 //! The submodules also hold the commands that set up and configure a project, such as `temps init` and `temps env`.
 
+pub(super) mod declared;
 pub(super) mod env;
 pub(super) mod git_remote;
 pub(super) mod import;
@@ -18,7 +19,7 @@ mod settings;
 use serde_json::json;
 use temps_project::names;
 use temps_wire::client::Api;
-use temps_wire::proto::{CreateProjectRequest, ListProjectsRequest};
+use temps_wire::proto::{CreateEnvironmentRequest, CreateProjectRequest, ListProjectsRequest};
 
 use super::Console;
 use crate::exit::{Code, Failure};
@@ -26,10 +27,13 @@ use crate::screen::escape;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum ProjectsCommand {
-    /// Create a project; `temps deploy` also creates projects
+    /// Create a project or an environment before its first deployment, or with a name that looks like a typo
     Create {
         /// The project name: lowercase letters, digits and inner dashes
         name: String,
+        /// Create this environment too [env: TEMPS_ENVIRONMENT]
+        #[arg(short, long, value_name = "NAME")]
+        environment: Option<String>,
     },
     /// List projects
     #[command(visible_alias = "ls")]
@@ -45,7 +49,7 @@ pub enum ProjectsCommand {
 
 pub(super) async fn run(console: &mut Console, command: ProjectsCommand) -> Result<Code, Failure> {
     match command {
-        ProjectsCommand::Create { name } => create(console, name).await,
+        ProjectsCommand::Create { name, environment } => create(console, name, environment).await,
         ProjectsCommand::List => list(console).await,
         ProjectsCommand::Show(args) => settings::show(console, args).await,
         ProjectsCommand::Rm(args) => lifecycle::remove(console, args).await,
@@ -53,18 +57,38 @@ pub(super) async fn run(console: &mut Console, command: ProjectsCommand) -> Resu
     }
 }
 
-async fn create(console: &mut Console, name: String) -> Result<Code, Failure> {
+async fn create(console: &mut Console, name: String, environment: Option<String>) -> Result<Code, Failure> {
     names::check("project", &name).map_err(Failure::usage)?;
-    let request = CreateProjectRequest { name: name.clone() };
-    let no_change = console.client()?.send(&request, Api::create_project).await?.no_change;
+    let environment = console.selected_environment(environment.as_deref())?.map(|setting| setting.value);
+    let client = console.client()?;
+    let (no_change, subject, flag) = match environment.clone() {
+        Some(environment) => {
+            let (subject, flag) =
+                (format!("Environment {name} ({environment})"), format!(" -e {environment}"));
+            let request = CreateEnvironmentRequest { project: name.clone(), environment, declared: None };
+            (client.send(&request, Api::create_environment).await?.no_change, subject, flag)
+        }
+        None => {
+            let request = CreateProjectRequest { name: name.clone() };
+            (
+                client.send(&request, Api::create_project).await?.no_change,
+                format!("Project {name}"),
+                String::new(),
+            )
+        }
+    };
     if console.screen.is_json() {
-        console.screen.print_json(&json!({ "project": name, "no_change": no_change }))?;
+        let mut result = json!({ "project": name, "no_change": no_change });
+        if let Some(environment) = environment {
+            result["environment"] = json!(environment);
+        }
+        console.screen.print_json(&result)?;
     } else if no_change {
-        console.screen.print(&format!("Project {name} already exists; nothing was changed."))?;
+        console.screen.print(&format!("{subject} already exists; nothing was changed."))?;
     } else {
         console
             .screen
-            .print(&format!("Project {name} created. Deploy to it with  temps deploy -p {name}"))?;
+            .print(&format!("{subject} created. Deploy to it with  temps deploy -p {name}{flag}"))?;
     }
     Ok(Code::Success)
 }

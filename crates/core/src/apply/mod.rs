@@ -104,7 +104,7 @@ pub(crate) struct ApplyContext<'a> {
 impl ApplyContext<'_> {
     fn run(&mut self, command: &Command) -> ApplyResult {
         self.check_database_guard(command)?;
-        if self.format.checks_releases() {
+        if self.format.requires_existing_names() {
             crate::names::check_existing(self.state, self.actor, command)?;
         }
         // Check the size limits again, because the API's check cannot see requests that other nodes accepted

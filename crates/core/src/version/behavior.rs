@@ -341,6 +341,9 @@ questions! {
         /// A request for a release carries the [basis](crate::command::Basis) of its checks. The release records
         /// its origin, and the order of its commit.
         checks_releases,
+        /// Variables, secrets, settings, domains, links, repositories, grants and channels are refused for a project
+        /// or an environment that does not exist. In older formats, they create it, or wait for it.
+        requires_existing_names,
         /// A change of settings carries the [basis](crate::command::Basis) with which it was merged. The ACME
         /// account is kept until the directory or the external account binding changes.
         merges_records,

@@ -25,7 +25,7 @@ pub(crate) async fn create_environment(
     let mut is_created_silently = false;
     let command = if environment.is_empty() {
         Command::CreateProject { name: project }
-    } else if state.format().checks_releases() {
+    } else if state.format().requires_existing_names() {
         Command::CreateEnvironment { project, environment }
     } else {
         // Older log formats have no such command. There, any change of variables creates the environment.

@@ -212,8 +212,12 @@ async fn send_changes(
 ) -> Result<(SetSecretsRequest, bool), Failure> {
     let (project, environment) = (console.project(target)?, console.environment(target)?);
     let request = SetSecretsRequest { project, environment, ..changes };
-    let no_change = console.client()?.send(&request, Api::set_secrets).await?.no_change;
-    Ok((request, no_change))
+    let response = if request.set.is_empty() {
+        console.client()?.send(&request, Api::set_secrets).await?
+    } else {
+        console.send_to_declared((&request.project, &request.environment), &request, Api::set_secrets).await?
+    };
+    Ok((request, response.no_change))
 }
 
 async fn withdraw_secrets(

@@ -58,13 +58,8 @@ async fn warns_and_prompts_when_project_differs_from_temps_toml() {
 async fn announces_project_creation_before_deploying() {
     let user = user_with_runtime("process").await;
     user.write_file("temps.toml", WEB_PROCESS);
-    let output = user.run("deploy my-ap . -y").await;
-    assert_eq!(
-        (output.code, first_line(&output.stderr)),
-        (0, "This deployment creates project my-ap; a similar project exists: my-app")
-    );
     let output = user.run("deploy something-else . -y").await;
-    assert_eq!(first_line(&output.stderr), "This deployment creates project something-else");
+    assert!(output.stderr.contains("This deployment creates project something-else\n"), "{}", output.stderr);
     assert!(!user.run("deploy my-app . -y").await.stderr.contains("creates"));
 }
 
