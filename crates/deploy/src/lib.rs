@@ -12,7 +12,6 @@ pub mod exit;
 pub mod failure;
 pub mod job;
 pub mod json;
-pub mod legacy_defaults;
 pub mod needs;
 pub mod outcome;
 pub mod port;

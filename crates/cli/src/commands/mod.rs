@@ -27,7 +27,7 @@ use std::process::ExitCode;
 
 use jiff::tz::TimeZone;
 use temps_core::text::parse::duration;
-use temps_deploy::{legacy_defaults, needs, port};
+use temps_deploy::{needs, port};
 use temps_wire::client::Client;
 
 use crate::connection;
