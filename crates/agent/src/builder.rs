@@ -7,6 +7,7 @@
 mod buildkit;
 mod cache;
 mod context;
+mod dockerfile;
 mod log;
 mod nextjs;
 mod resources;
@@ -208,13 +209,19 @@ impl DockerBuilder {
             .record_build()
             .map_err(|error| BuildFailure::Transient(format!("the build cannot be recorded: {error}")))?;
         let labels = self.labels(task);
-        let dockerfile_text = nextjs::read_dockerfile(&path, dockerfile).await;
+        let dockerfile_text = dockerfile::read(&path, dockerfile).await;
+        if let Err(reason) = dockerfile::check_preview(task, dockerfile, &dockerfile_text, source_options) {
+            // A damaged context is not the Dockerfile's fault.
+            self.open_context(&path, &context.digest, None).await?;
+            return Err(BuildFailure::Failed(reason));
+        }
         let options = self.keys.options(task, source_options, &context.digest, &dockerfile_text);
         let request = BuildRequest {
             dockerfile,
             labels: &labels,
             options: &options,
             cache: CacheKeys::new(self.images.key(), task),
+            is_preview: task.is_preview,
             no_cache: options.last_rebuild == Some(task.release),
             // Always pull base images if the environment was ever deployed with `--rebuild`. A rebuild does
             // not update the engine's local tag of the base image, so without a pull, later builds would go

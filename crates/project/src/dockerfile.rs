@@ -1,5 +1,7 @@
 //! Parses a Dockerfile for facts about its image. Settings that come from a base image are not known here.
 
+pub mod engine_requests;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::pattern::{find_all, is_match};
@@ -67,12 +69,11 @@ impl Dockerfile {
         target: Option<&str>,
         values: &BTreeMap<String, String>,
     ) -> Self {
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let mut file = Self::default();
         let (mut stages, mut defaults) = (BTreeMap::new(), BTreeMap::new());
         let mut stage_name = String::new();
         let mut stage_count = 0;
-        for line in Vec::from_iter(lines).join("\n").replace("\\\n", " ").lines() {
+        for line in instructions(text) {
             let Some((instruction, arguments)) = line.split_once(char::is_whitespace) else { continue };
             let words = split(&substitute(arguments, [&file.image.variables, values, &defaults]));
             match instruction.to_ascii_uppercase().as_str() {
@@ -133,6 +134,33 @@ impl Dockerfile {
             _ => {}
         }
     }
+}
+
+/// Returns the instructions without comments, each on one line. The lines of a here-document count as instructions.
+fn instructions(text: &str) -> Vec<String> {
+    let escape = if directives(text, "escape").next() == Some("`") { '`' } else { '\\' };
+    let (mut instructions, mut pending) = (Vec::new(), String::new());
+    let is_code = |line: &&str| !line.is_empty() && !line.trim_start().starts_with('#');
+    for line in lines(text).map(str::trim_end).filter(is_code) {
+        match line.strip_suffix(escape) {
+            Some(start) => pending.push_str(start),
+            None => instructions.push((std::mem::take(&mut pending) + line).trim().to_owned()),
+        }
+    }
+    instructions.extend((!pending.is_empty()).then(|| pending.trim().to_owned()));
+    instructions
+}
+
+/// Returns the values of a parser directive such as `# syntax=`, from the comments before the first instruction.
+fn directives<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
+    let comments = lines(text).map(str::trim).filter(|line| !line.is_empty());
+    let comments = comments.map_while(|line| line.strip_prefix('#').or_else(|| line.strip_prefix("//")));
+    let pairs = comments.filter_map(|comment| comment.split_once('='));
+    pairs.filter(move |(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+}
+
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().map(|line| line.trim_start_matches('\u{feff}'))
 }
 
 /// Returns the absolute form of `path`, without `.`, `..` or a trailing slash. Returns `""` for `/`.

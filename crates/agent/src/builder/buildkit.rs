@@ -64,6 +64,7 @@ pub(super) struct BuildRequest<'a> {
     pub(super) labels: &'a HashMap<String, String>,
     pub(super) options: &'a BuildOptions,
     pub(super) cache: CacheKeys,
+    pub(super) is_preview: bool,
     pub(super) no_cache: bool,
     /// Whether to pull base images from their registry even if the engine has them.
     pub(super) pull: bool,
@@ -116,7 +117,7 @@ pub(super) async fn build(
         (None, context.chunks)
     };
     let uri = build_request.uri(session, server.as_ref())?;
-    let mut progress = ProgressParser::new(images);
+    let mut progress = ProgressParser::new(images, build_request);
     let on_line = |line: ResponseLine| {
         match line.id.as_str() {
             "moby.buildkit.trace" => progress

@@ -2,23 +2,16 @@
 //! affect neither the build nor its cache.
 
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use temps_core::model::{BuildOptions, Redacted, Variables};
 use temps_core::nodes::assignment::BuildTask;
 
-use crate::compression::decompress;
-
 /// Build secret: a base64-encoded AES key, which also salts the IDs of Server Actions.
 const ACTION_KEY_SECRET: &str = "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY";
 /// Build argument that Next.js puts into URLs and headers.
 const DEPLOYMENT_ID_ARG: &str = "NEXT_DEPLOYMENT_ID";
-/// Maximum number of bytes read from a Dockerfile.
-const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;
 
 type DeriveFn = dyn Fn(&str) -> [u8; 32] + Send + Sync;
 
@@ -87,44 +80,6 @@ fn needs_deployment_id(dockerfile: &str) -> bool {
     }
     !default_values.is_empty()
         && default_values.iter().all(|value| value.trim_matches(['"', '\'']).is_empty())
-}
-
-/// Reads the Dockerfile from a stored context. Returns an empty string on error; the build itself reports the
-/// error.
-pub(super) async fn read_dockerfile(context: &Path, name: &str) -> String {
-    let context = context.to_owned();
-    let name = PathBuf::from(name);
-    let result = tokio::task::spawn_blocking(move || read_from_archive(&context, name)).await;
-    result.ok().and_then(Result::ok).unwrap_or_default()
-}
-
-fn read_from_archive(context: &Path, mut name: PathBuf) -> io::Result<String> {
-    // Each iteration follows one symbolic link.
-    'links: for _ in 0..4 {
-        let mut archive = tar::Archive::new(decompress(File::open(context)?)?);
-        for entry in archive.entries()? {
-            let entry = entry?;
-            if entry.path()? != name {
-                continue;
-            }
-            let Some(target) = entry.link_name()?.map(|target| target.into_owned()) else {
-                let mut bytes = Vec::new();
-                entry.take(MAX_DOCKERFILE_BYTES).read_to_end(&mut bytes)?;
-                return Ok(String::from_utf8_lossy(&bytes).into_owned());
-            };
-            name.pop();
-            for component in target.iter().filter(|component| *component != ".") {
-                if component == ".." {
-                    name.pop();
-                } else {
-                    name.push(component);
-                }
-            }
-            continue 'links;
-        }
-        break;
-    }
-    Ok(String::new())
 }
 
 #[cfg(test)]

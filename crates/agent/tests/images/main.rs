@@ -6,6 +6,7 @@ mod find;
 mod nextjs;
 mod patch;
 mod power_loss;
+mod previews;
 #[path = "../common/shared_engine.rs"]
 mod shared_engine;
 mod support;

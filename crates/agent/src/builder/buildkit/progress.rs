@@ -7,8 +7,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use temps_core::text::docker::DockerMessage;
+use temps_project::dockerfile::engine_requests;
 
 use super::super::log::BuildLog;
+use super::BuildRequest;
 use crate::images::{ImageManager, WriteGuard, is_internal_image};
 
 /// Name prefix of the engine's internal steps.
@@ -60,6 +62,7 @@ struct StepOutput {
 /// Progress of a build's steps, which are identified by digest.
 pub(super) struct ProgressParser<'a> {
     images: &'a ImageManager,
+    is_preview: bool,
     /// The images that the build may be pulling, by reference.
     base_images: BTreeMap<String, WriteGuard<'a>>,
     names: BTreeMap<String, String>,
@@ -69,9 +72,10 @@ pub(super) struct ProgressParser<'a> {
 }
 
 impl<'a> ProgressParser<'a> {
-    pub(super) fn new(images: &'a ImageManager) -> Self {
+    pub(super) fn new(images: &'a ImageManager, request: &BuildRequest<'_>) -> Self {
         Self {
             images,
+            is_preview: request.is_preview,
             base_images: BTreeMap::new(),
             names: BTreeMap::new(),
             cached_digests: Vec::new(),
@@ -89,6 +93,15 @@ impl<'a> ProgressParser<'a> {
             return Err("the Dockerfile uses the internal image of a Temps release; use an image from a registry, or one \
                         that an operator has tagged"
                 .to_owned());
+        }
+        // A preview's Dockerfile was checked before the build. The steps also show the `ONBUILD` instructions of
+        // its base images, and the names of images with their arguments expanded.
+        for step in message.steps.iter().filter(|_| self.is_preview) {
+            let image = referenced_image(&step.name).map(|image| format!("FROM {image}"));
+            // Old engines name a download by its URL.
+            let url = step.name.starts_with("http").then(|| format!("ADD {}", step.name));
+            let instruction = image.or(url).unwrap_or_else(|| step_instruction(&step.name).to_owned());
+            engine_requests::check_instruction(&instruction).map_err(|request| request.to_string())?;
         }
         for step in &message.steps {
             if let Some(image) =

@@ -63,9 +63,7 @@ fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str
     if protected.is_empty() {
         return check.findings;
     }
-    check.findings_or_ok(format!(
-        "{summary}; it does not keep `ADD URL` in a Dockerfile from a cloud's metadata service"
-    ))
+    check.findings_or_ok(summary)
 }
 
 pub(super) async fn node_addresses(state: &ClusterState) -> Vec<NodeAddress<'_>> {
@@ -141,6 +139,6 @@ mod tests {
         }
         assert!(findings("declined", "declined").is_empty());
         let finding = &findings("on", "on")[0];
-        assert!(finding.level == "ok" && finding.text.contains("ADD URL"), "{finding:?}");
+        assert!(finding.level == "ok" && finding.text.ends_with("runs on old, new"), "{finding:?}");
     }
 }

@@ -1,0 +1,86 @@
+//! A preview cannot make the engine download from outside the firewall. A server on the loopback interface stands
+//! for what the firewall closes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bollard::query_parameters::TagImageOptions;
+use temps_agent::build::{Build, BuildError};
+use temps_core::model::{Artifact, DeploymentId};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+use crate::support::{Fixture, image_id};
+
+/// Returns the server's address, and the number of its connections.
+async fn serve() -> (String, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+    let address = listener.local_addr().expect("an address").to_string();
+    let connections = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&connections);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            counter.fetch_add(1, Ordering::SeqCst);
+            let _ = stream.read(&mut [0; 4096]).await;
+            let response = b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\nConnection: close\r\n\r\nprivate";
+            let _ = stream.write_all(response).await;
+        }
+    });
+    (address, connections)
+}
+
+async fn build(fixture: &Fixture, dockerfile: &str, is_preview: bool) -> Result<Artifact, BuildError> {
+    let mut task = fixture.build_task(&[("Dockerfile", dockerfile.as_bytes())]).await;
+    task.is_preview = is_preview;
+    fixture.builder.build(DeploymentId(1), &task, &drop).await
+}
+
+async fn check_refused(fixture: &Fixture, dockerfile: &str, advice: &str) {
+    let result = build(fixture, dockerfile, true).await;
+    let is_refusal = |reason: &str| reason.contains("preview") && reason.contains(advice);
+    assert!(
+        matches!(&result, Err(BuildError::Failed { reason, .. }) if is_refusal(reason)),
+        "{dockerfile}: {result:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
+async fn dockerfile_of_a_preview_makes_the_engine_request_nothing() {
+    let (fixture, (address, connections)) = (Fixture::new().await, serve().await);
+    let add = format!("ADD http://{address}/file /file");
+    for (dockerfile, advice) in [
+        (format!("FROM scratch\n{add}"), "`RUN`"),
+        (format!("FROM scratch\nADD http://{address}/shop.git /shop"), "`RUN`"),
+        (format!("FROM scratch\nARG URL=http://{address}/file\nADD $URL /file"), "`RUN`"),
+        (format!("FROM scratch AS base\nONBUILD {add}\nFROM base"), "`RUN`"),
+        (format!("FROM scratch\nCOPY <<EOF /text\nline \\\nEOF\n{add}"), "`RUN`"),
+        (format!("# syntax={address}/frontend\nFROM scratch"), "`RUN`"),
+        (format!("FROM {address}/base"), "registry"),
+        (format!("FROM scratch\n{}{add}", "# A long comment\n".repeat(70_000)), "less than 1MB"),
+    ] {
+        check_refused(&fixture, &dockerfile, advice).await;
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 0);
+
+    build(&fixture, "FROM scratch\nADD tool /tool", true).await.expect("a preview may add a local file");
+    build(&fixture, &format!("FROM scratch\n{add}"), false).await.expect("production may download");
+    assert_ne!(connections.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
+async fn base_image_cannot_download_for_a_preview() {
+    let (mut fixture, (address, _)) = (Fixture::new().await, serve().await);
+    let dockerfile =
+        format!("FROM scratch\nCOPY tool /\nENV URL=http://{address}/file\nONBUILD ADD $URL /file");
+    let base = build(&fixture, &dockerfile, false).await.expect("built");
+    let name = format!("base-{}", fixture.cluster);
+    let options = TagImageOptions { repo: Some(name.clone()), tag: Some("latest".to_owned()) };
+    fixture.docker.tag_image(image_id(&base), Some(options)).await.expect("tagged");
+    fixture.foreign_images.push(name.clone());
+
+    check_refused(&fixture, &format!("FROM {name}"), "`RUN`").await;
+    build(&fixture, &format!("FROM {name}"), false).await.expect("production may download");
+    check_refused(&fixture, &format!("FROM {name}"), "`RUN`").await;
+}
