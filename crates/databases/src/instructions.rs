@@ -194,7 +194,7 @@ fn for_pool(view: DatabaseView<'_>) -> PoolInstructions {
         pause: pause.map_or(0, |switch| switch.id),
         access: access(database),
         connections: view.pool_connections(),
-        resets_sessions: database.access.resets_sessions,
+        resets_sessions: true,
     }
 }
 

@@ -8,7 +8,7 @@ use temps_tests::databases::pressure::exhaust_memory;
 use temps_tests::databases::{self, DATABASE, Member, TIMEOUT, Writer, await_database, query, run};
 use temps_tests::error::Result;
 use temps_tests::services::webhook::WebhookReceiver;
-use temps_tests::{check, check_eq};
+use temps_tests::{check, check_eq, wait};
 
 use crate::database_access::check_new_pools;
 use crate::database_backups::check_refusal;
@@ -46,6 +46,7 @@ fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
     check!(shown.contains(&advice), "{shown}");
     check_refusal(run(&cluster, &format!("update {DATABASE} --set jit=off")), &advice)?;
     check_refusal(run(&cluster, &format!("rotate {DATABASE}")), &advice)?;
+    await_session_reset(&cluster)?;
     check_eq!(containers_of_copies(&cluster)?, containers, "the containers after the upgrade");
 
     let updated = run(&cluster, &format!("update {DATABASE}"))?;
@@ -64,6 +65,15 @@ fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
     writer.check_nothing_is_lost(&cluster)?;
     cluster.await_equal_hashes()?;
     cluster.close()
+}
+
+/// Waits until a `SET` through the pool ends with its transaction.
+fn await_session_reset(cluster: &Cluster) -> Result {
+    let command = "psql -XAtq $DATABASE_URL -c 'set work_mem = 77' -c 'show work_mem'";
+    wait::until("the pool to reset its sessions", TIMEOUT, || {
+        let shown = cluster.cli().text(&["exec", "-p", "shop", "--", "sh", "-c", command]);
+        shown.is_ok_and(|size| size.trim().ends_with("MB"))
+    })
 }
 
 fn containers_of_copies(cluster: &Cluster) -> Result<BTreeSet<String>> {

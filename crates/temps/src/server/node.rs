@@ -157,6 +157,7 @@ impl Node {
             has_reported: agent.has_reported(),
             has_quorum: None,
         };
+        let commands = Arc::clone(&context.commands);
         let fetcher = Arc::new(GitFetcher::new(repositories.clone(), context.clone()));
         let api = temps_api::routes(context.clone());
         let volume_node = Arc::new(VolumeNode {
@@ -227,6 +228,7 @@ impl Node {
         tasks.spawn(|shutdown| repositories.run(shutdown));
         if !recovery::is_trial(&self.config.data_dir) {
             tasks.spawn(|shutdown| temps_volumes::run(volume_node, shutdown));
+            tasks.spawn_endless(super::old_pools::reset_sessions(Arc::clone(&ledger), commands));
             let databases = DatabaseServer::new(ledger);
             tasks.spawn_endless(databases.run(self.config.data_dir.clone()));
             self.spawn_controllers(&mut tasks, seal, reports, fetcher, image_sources)?;
