@@ -97,7 +97,7 @@ install_debian() {
     if has apt-get; then
         # Install nftables for the firewall explicitly. The package only recommends it, and some systems skip
         # recommendations.
-        [ -e /usr/bin/temps ] || [ -e /usr/sbin/nft ] ||
+        [ -e /usr/sbin/nft ] ||
             $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y nftables </dev/null || true
         $as_root env DEBIAN_FRONTEND=noninteractive apt-get install -q -y -o Dpkg::Options::=--force-confold \
             "$work/$package" </dev/null || fail "apt-get could not install $package"

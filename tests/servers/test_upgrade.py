@@ -40,6 +40,8 @@ class Upgrade(unittest.TestCase):
                     print(result.stderr)
                     self.assertEqual(result.returncode, code)
                     self.check_version(world, "0.15.0")
+                    for server in world.servers.values():
+                        server.run("! nft list table inet temps")
                 status = json.loads(world.run("temps cluster status --json").stdout)
                 result = world.run("temps nodes upgrade -y --json")
                 print(result.stderr)
@@ -51,6 +53,9 @@ class Upgrade(unittest.TestCase):
 
             summary = json.loads(result.stdout)
             self.assertEqual(summary["nodes"][-1], "abc"[status["leader"] - 1])
+            self.assertEqual((summary["changes"]["firewall"], summary["changes"]["overload"]), (["a", "b", "c"], ["shop (production)"]))
+            for server in world.servers.values():
+                server.run("nft list table inet temps")
             world.run(f"temps backups check {summary['backup']} --key-file .config/temps/recovery-*.key")
             self.assertEqual(int(world.run("curl -fsS http://shop.apps.example.com/orders/count").stdout), statuses["201"] + 1)
             self.assertEqual([server.run(state).stdout for server in world.servers.values()], before)
@@ -75,6 +80,8 @@ class Upgrade(unittest.TestCase):
             wait_until("the databases have their copies", lambda: world.run("temps nodes upgrade --dry-run", check=False).returncode == 0, 300)
 
             with self.visitors(world, "-X POST http://shop.apps.example.com/orders") as statuses:
+                changes = json.loads(world.run("temps nodes upgrade --dry-run --json --from dist").stdout)["changes"]
+                self.assertEqual(changes, {"images": ["shop (production)"]})
                 print(world.run("temps nodes upgrade -y --from dist").stderr)
                 self.check_version(world, current_version(world))
                 world.run("temps cluster upgrade -y")

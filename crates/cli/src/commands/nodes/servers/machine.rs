@@ -69,7 +69,8 @@ pub(super) struct Installation {
     pub(super) uploaded: String,
     /// The public key, saved on the machine, with which future Temps packages must be signed.
     pub(super) signer: Option<Signer>,
-    /// The state of the container firewall's systemd unit, such as `enabled` or `masked`.
+    /// The state of the container firewall's systemd unit, such as `enabled` or `masked`. It is `unset` if the
+    /// firewall has never been on.
     pub(super) firewall_state: String,
     pub(super) firewall_config: String,
 }

@@ -1,5 +1,6 @@
 //! `temps nodes upgrade`: installs another version on one node at a time, and reverts a node whose upgrade fails.
 
+mod changes;
 pub(crate) mod health;
 mod inspection;
 mod lock;
@@ -26,7 +27,7 @@ use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, replace_private_file};
 
-const HELP: &str = "Saves a backup, and takes one node at a time, the leader last. Applications keep running. If a node fails, it gets its \
+const HELP: &str = "Lists what the new version changes for this cluster, saves a backup, and takes one node at a time, the leader last. Applications keep running. If a node fails, it gets its \
     previous package back, and the upgrade stops. If the command is interrupted, repeat it.\n\n\
     Examples:\n  temps nodes upgrade --from dist\n  temps nodes upgrade root@a root@b root@c --from https://example.com/temps\n\n\
     Exit codes:\n  0  the nodes run the new version\n  1  a step has failed\n  3  a node has failed, and runs its previous version again\n  \
@@ -42,13 +43,13 @@ pub struct UpgradeArgs {
     #[command(flatten)]
     common: CommonArgs,
     /// Upgrade even if a node, an application or a database has a problem. Also skip the HTTP requests that
-    /// check the applications on each node
+    /// check the applications on each node, and close ports that containers are using
     #[arg(long)]
     force: bool,
-    /// How long to wait for each node to become healthy
+    /// Allow a version that is older than the installed one
     #[arg(long)]
     downgrade: bool,
-    /// How long to wait for each node
+    /// How long to wait for each node to become healthy
     #[arg(long, value_name = "DURATION", default_value = "3m", value_parser = parse_duration)]
     timeout: Duration,
     #[command(flatten)]
@@ -74,8 +75,10 @@ async fn upgrade(console: &mut Console, args: UpgradeArgs) -> Result<Code, Failu
     let mut waiting: Vec<_> = members.iter().filter(|member| member.needs(&packages)).collect();
     sort(&mut waiting, &cluster).await?;
     let names: Vec<_> = waiting.iter().map(|member| member.node.name.as_str()).collect();
-    let mut result =
-        json!({ "dry_run": args.common.dry_run, "version": version, "nodes": names, "backup": null });
+    let changes = changes::list(&waiting, &version).await?;
+    let mut result = json!({
+        "dry_run": args.common.dry_run, "version": version, "nodes": names, "changes": changes, "backup": null
+    });
     if !args.common.dry_run {
         let targets =
             members.iter().map(|member| (member.node.name.clone(), member.machine.ssh.target.clone()));
@@ -86,6 +89,9 @@ async fn upgrade(console: &mut Console, args: UpgradeArgs) -> Result<Code, Failu
             save_signer(console, &packages, &members).await?;
         }
         return console.print_result(&result, &format!("The nodes already run Temps {version}."));
+    }
+    if let Some(text) = changes.text() {
+        console.screen.note(&text);
     }
     let nodes: Vec<_> =
         waiting.iter().map(|Member { node, .. }| format!("{} ({})", node.name, node.version)).collect();

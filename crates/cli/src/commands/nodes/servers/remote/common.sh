@@ -5,6 +5,7 @@ export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 # Suspend needrestart, which would restart the engine and with it the applications.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 export CONFIG=/etc/temps/server.toml SIGNER=/etc/temps/release-signer CACHE=/var/cache/temps
+export FIREWALL_STATE=/var/lib/temps-firewall
 umask 022
 exec 8>&1
 
@@ -30,6 +31,13 @@ package_version() { dpkg-query -W -f '${Version}' temps 2>/dev/null | tr '~' -; 
 service_property() { systemctl show --value --property "$1" temps; }
 server_log() { journalctl --no-pager --output cat --lines 8 --unit temps; }
 is_ufw_active() { has ufw && [[ $(ufw status) == 'Status: active'* ]]; }
+
+# Prints enabled, disabled or masked. Prints unset if the firewall has never been on, so that the next package enables it.
+firewall_state() {
+    local state
+    state=$(systemctl is-enabled temps-firewall 2>/dev/null) || true
+    if [[ $state == enabled || $state == masked || -e $FIREWALL_STATE ]]; then echo "$state"; else echo unset; fi
+}
 
 # Reports whether the user needs sudo. This is the only step that does not run as root.
 identify() {

@@ -50,11 +50,52 @@ inspect_temps() {
     ! is_upgrade_pending || send upgrade pending
     [ ! -s "$CACHE/failure" ] || send progress "its last upgrade was reverted: $(tail -n 1 "$CACHE/failure")"
     send service "$(service_property ActiveState)"
-    send firewall "$(systemctl is-enabled temps-firewall)"
+    send firewall "$(firewall_state)"
     [ ! -e "$CACHE/new.deb" ] || send uploaded "$(sha256sum <"$CACHE/new.deb" | cut -d ' ' -f 1)"
     [ ! -s "$SIGNER" ] || send signer "$(head -n 1 "$SIGNER")"
     send_file config "$CONFIG"
     send_file firewall_config /etc/temps/firewall.conf
+}
+
+# Reports what an upgrade would change on this machine, beyond what the cluster knows.
+inspect_changes() {
+    has docker && systemctl is-active --quiet docker || return 0
+    [ "$(firewall_state)" != unset ] || ports_used_by_containers | sort -nu | without_allowed_ports | send_each closed_port
+    pools_without_reset | send_each pool_without_reset
+}
+
+# Prints the ports of this machine to which containers are connected. The firewall leaves published ports open.
+ports_used_by_containers() {
+    local port peer
+    awk 'NR == FNR { if (!/"docker-proxy"/) { sub(/.*:/, "", $4); listens[$4] }; next }
+        { sub(/.*:/, "", $3); sub(/:[0-9]+$/, "", $4); gsub(/[][]|::ffff:/, "", $4); if ($3 in listens) print $3, $4 }' \
+        <(ss -Hltnp) <(ss -Htn state established) | sort -u | while read -r port peer; do
+        [[ ! $(ip -o route get "$peer" 2>/dev/null) =~ ^[^\ ]+(\ from\ ::)?\ dev\ (docker0|br-temps|br-[0-9a-f]{12}) ]] || echo "$port"
+    done
+}
+
+without_allowed_ports() {
+    local port range allowed edge
+    # shellcheck source=/dev/null
+    allowed=$([ ! -e /etc/temps/firewall.conf ] || . /etc/temps/firewall.conf; echo "${ALLOW_PORTS:-}")
+    edge=$(sed -nE "s/^[[:space:]]*(edge\.)?https?[[:space:]]*=.*:([0-9]+)[\"'].*/\2/p" "$CONFIG")
+    while read -r port; do
+        for range in 53 80 443 $edge $allowed; do
+            [ "$port" -lt "${range%-*}" ] || [ "$port" -gt "${range#*-}" ] || continue 2
+        done
+        echo "$port"
+    done
+}
+
+# Prints the databases whose connection pool on this machine does not reset its sessions.
+pools_without_reset() {
+    local id database part settings
+    timeout 10 docker ps --filter label=dev.temps.process=pool \
+        --format '{{.ID}} {{.Label "dev.temps.project"}} {{.Label "dev.temps.environment"}}' | while read -r id database part; do
+        [[ $part == pool-* ]] || continue
+        settings=$(timeout 10 docker exec "$id" psql -XAt -p 6432 -U pgbouncer -c 'show config' pgbouncer) || continue
+        [[ $settings == *'server_reset_query|reset all'* ]] || echo "$database"
+    done
 }
 
 # probe 'ADDRESS PORT'...: reports the reachable targets. A refused connection counts, because nothing listens yet. Port

@@ -105,6 +105,8 @@ copy_firewall() {
         write_file /etc/temps/firewall.conf 644 root "$2"
     fi
     [ -e /usr/lib/systemd/system/temps-firewall.service ] || return 0
+    # If nobody has chosen, a package that turns the firewall on in upgrades keeps it on here too.
+    [ "$1" != unset ] || [ ! -e "$FIREWALL_STATE" ] || return 0
     [ "$1" = enabled ] || systemctl disable temps-firewall
     [ "$1" != masked ] || systemctl mask temps-firewall
 }

@@ -35,6 +35,7 @@ is_upgrade_pending() { [ -s "$CACHE/pending" ] && [ "$(cat "$CACHE/pending")" = 
 check_package() {
     local version
     install_missing curl
+    [ "$(firewall_state)" != unset ] || install_missing nftables
     dpkg-deb --extract "$CACHE/new.deb" "$CACHE/files"
     version=$(timeout --signal=KILL 30 "$CACHE/files/usr/bin/temps" --version) || true
     rm -r "$CACHE/files"
@@ -105,6 +106,7 @@ switch_package() {
         mv "$CACHE/pages.new" "$CACHE/pages"
     else
         save_previous
+        firewall_state >"$CACHE/firewall"
         : >"$CACHE/pages"
         for page in "${@:4}"; do
             if responds "${page% *}" "${page#* }"; then echo "$page" >>"$CACHE/pages"; fi &
@@ -126,6 +128,11 @@ revert() {
     local deadline
     [ -e "$CACHE/pending" ] || fail 'another command has finished the upgrade of this node'
     limit_service TimeoutStopSec=10
+    # The firewall may be why the upgrade has failed.
+    if grep -qsx unset "$CACHE/firewall"; then
+        systemctl disable --now temps-firewall || true
+        rm -rf "$FIREWALL_STATE"
+    fi
     # Try dpkg first, because apt refuses to run beside a half-installed package. Fall back to apt, which waits for the
     # lock.
     dpkg --force-confold --install "$CACHE/previous.deb" || apt_install --allow-downgrades "$CACHE/previous.deb"

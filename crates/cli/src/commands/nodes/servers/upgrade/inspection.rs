@@ -1,7 +1,7 @@
 //! Finds the machine of each node, and the problems that prevent its upgrade.
 
 use semver::Version;
-use temps_core::version::supported_by;
+use temps_core::version::{LogFormat, supported_by};
 use temps_wire::client::Client;
 use temps_wire::proto::Node;
 
@@ -11,7 +11,7 @@ use crate::commands::Console;
 use crate::commands::nodes::servers::api::{self, NodeApi};
 use crate::commands::nodes::servers::machine::Machine;
 use crate::commands::nodes::servers::packages::Packages;
-use crate::commands::nodes::servers::ssh::Ssh;
+use crate::commands::nodes::servers::ssh::{Reply, Ssh};
 use crate::commands::nodes::servers::{Problems, checks, known_machines};
 use crate::connection;
 use crate::exit::{Code, Failure};
@@ -26,6 +26,8 @@ pub(super) struct Member {
     pub(super) machine: Machine,
     pub(super) api: NodeApi,
     pub(super) node: Node,
+    /// What an upgrade would change on the machine.
+    pub(super) changes: Reply,
 }
 
 impl Member {
@@ -60,7 +62,8 @@ pub(super) async fn inspect(
             packages.version
         ));
     }
-    for Member { machine, node, .. } in members.iter().filter(|member| member.needs(&packages)) {
+    let enables_firewall = LogFormat::of_program(&packages.version).has_uniform_defaults();
+    for Member { machine, node, changes, .. } in members.iter().filter(|member| member.needs(&packages)) {
         let Machine { ssh, temps, system, .. } = machine;
         if !temps.is_upgrade_pending && (temps.version.as_ref() != Some(&node.version) || !temps.is_running) {
             problems.add(ssh.describe("its server does not run from the installed Debian package; restart it, or upgrade it by hand"));
@@ -71,6 +74,12 @@ pub(super) async fn inspect(
                 "{} is older than {}; correct --from, or add --downgrade",
                 packages.version, node.version
             ));
+        }
+        for port in changes.all("closed_port").filter(|_| enables_firewall && !args.force) {
+            problems.add(ssh.describe(&format!(
+                "a container is connected to port {port} of this machine, which the upgrade's firewall would close; add the port to \
+                 ALLOW_PORTS in /etc/temps/firewall.conf, or decline the firewall with `systemctl mask temps-firewall`"
+            )));
         }
         problems.check(health::check_can_restart(&status, node));
         if let Some(problem) = checks::disk_problem(system, MIN_FREE_BYTES) {
@@ -158,7 +167,8 @@ async fn find_members(
                 Err(failure) if machine.temps.is_upgrade_pending => Err(failure.help(REVERT_ADVICE)),
                 result => result,
             }?;
-            Ok::<_, Failure>(Member { machine, api, node })
+            let changes = machine.ssh.run(&["inspect_changes"]).await?;
+            Ok::<_, Failure>(Member { machine, api, node, changes })
         };
         match find.await {
             Ok(member) if members.iter().any(|other| other.node.id == member.node.id) => {}
