@@ -1,6 +1,7 @@
-//! Environments that version 0.7.0 created keep their behaviour after an upgrade.
+//! Environments that version 0.7.0 created get today's defaults with an upgrade.
 
 use std::fs;
+use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,56 +19,38 @@ use temps_tests::{check, check_eq, paths, wait};
 
 #[test]
 #[ignore = "needs released programs"]
-fn legacy_defaults_keep_routes_and_empty_secrets() -> Result {
+fn old_environment_gets_the_defaults_and_its_live_release_stays() -> Result {
     let mut cluster = start_0_7(Backend::Processes)?;
     let cli = current_cli(&cluster)?;
-    let set_empty_secret = |project: &str, code: i32| -> Result {
-        let output = cli.run(&["secrets", "set", "EMPTY", "--file", "/dev/null", "-p", project])?;
-        check!(output.code == code && output.stderr.contains("--allow-empty"), "{output:#?}");
-        Ok(())
-    };
-    let deploy = |cluster: &Cluster, app: &App, flag: &str, warnings: usize| -> Result {
-        let output = cli.run(&["deploy", &cluster.write_app(app)?, flag])?;
-        check!(output.code == 0 && count_warnings(&output.stderr) == warnings, "{output:#?}");
-        Ok(())
-    };
     cluster.deploy_ok(&protected_app("old", "v1")?)?;
-    check_routes(&cluster, "old", (true, "/login"))?;
-    set_empty_secret("old", 0)?;
+    // Version 0.17 marks the environment as one that keeps its defaults.
+    let previous = Cli { binary: paths::released_binary((0, 17))?, ..cluster.cli() };
+    upgrade_node(&mut cluster, &previous.binary)?;
+    previous.text(&["cluster", "upgrade", "-y"])?;
+    let set_empty_secret = ["secrets", "set", "EMPTY", "--file", "/dev/null", "-p", "old"];
+    previous.text(&set_empty_secret)?;
 
-    upgrade_node(&mut cluster)?;
-    set_empty_secret("old", 0)?;
-    deploy(&cluster, &protected_app("old", "v2")?, "-y", 2)?;
-
-    cli.text(&["cluster", "upgrade", "-y"])?;
-    set_empty_secret("old", 0)?;
-    for flag in ["--dry-run", "-y"] {
-        deploy(&cluster, &protected_app("old", "v3")?, flag, 2)?;
-        deploy(&cluster, &protected_app("new", "v1")?, flag, 0)?;
+    upgrade_node(&mut cluster, &cli.binary)?;
+    for client in [&cli, &previous] {
+        let output = client.run(&set_empty_secret)?;
+        check!(output.code == 2 && output.stderr.contains("--allow-empty"), "{output:#?}");
     }
-    check_routes(&cluster, "old", (true, "/login"))?;
-    check_routes(&cluster, "new", (false, "/api/login"))?;
-    set_empty_secret("new", 2)?;
-
-    let repository = Repository::init(&cluster, "old")?;
-    repository.commit(&protected_app("old", "v4")?, "Begin")?;
-    let output = repository.git(&["push", "temps", "main"])?;
-    check_eq!(count_warnings(&output), 2, "{output}");
+    cli.text(&["cluster", "upgrade", "-y"])?;
     check_routes(&cluster, "old", (true, "/login"))?;
 
-    let app = protected_app("old", "v5")?.set("routes.pass_authorization", false)?;
-    deploy(&cluster, &app.set("routes.rewrite_redirects", true)?, "-y", 0)?;
+    let output = cli.run(&["deploy", &cluster.write_app(&protected_app("old", "v2")?)?, "-y"])?;
+    check!(output.code == 0 && output.stderr.contains("buffer_uploads"), "{output:#?}");
     check_routes(&cluster, "old", (false, "/api/login"))?;
 
-    let output = cli.run(&["deployments", "rollback", "-p", "old", "-y"])?;
-    check!(output.code == 0 && count_warnings(&output.stderr) == 2, "{output:#?}");
+    let app = protected_app("old", "v3")?.set("routes.pass_authorization", true)?;
+    cli.text(&["deploy", &cluster.write_app(&app.set("routes.rewrite_redirects", false)?)?, "-y"])?;
     check_routes(&cluster, "old", (true, "/login"))?;
     cluster.close()
 }
 
 #[test]
 #[ignore = "needs released programs and Gitea"]
-fn legacy_defaults_deploy_without_a_missing_submodule() -> Result {
+fn old_environment_refuses_a_missing_submodule() -> Result {
     let mut cluster = start_0_7(Backend::Processes)?;
     let (cli, gitea) = (current_cli(&cluster)?, Gitea::start(&cluster)?);
     let repository = Repository::init(&cluster, "shop")?;
@@ -80,31 +63,16 @@ fn legacy_defaults_deploy_without_a_missing_submodule() -> Result {
     gitea.connect(&cluster, "shop")?;
     check_eq!(await_result(&cluster, &commit)?, "succeeded", "on 0.7.0");
 
-    upgrade_node(&mut cluster)?;
+    upgrade_node(&mut cluster, &cli.binary)?;
     let push = |app: App| {
         let commit = repository.commit(&app, "Change")?;
         repository.git(&["push", "-q", "forge", "main"])?;
         await_result(&cluster, &commit)
     };
-    let await_warnings = |count: usize| {
-        wait::until(&format!("{count} warnings about the repository"), DEPLOY_TIMEOUT, || {
-            cli.text(&["repositories", "list"]).is_ok_and(|text| count_warnings(&text) == count)
-        })
-    };
-    check_eq!(push(app("shop", "v2")?)?, "succeeded", "in the old log format");
+    let reason = push(app("shop", "v2")?)?;
+    check!(reason.contains("cannot fetch the submodule notes"), "{reason}");
     cli.text(&["cluster", "upgrade", "-y"])?;
-    check_eq!(push(app("shop", "v3")?)?, "succeeded", "in the new log format");
-    await_warnings(1)?;
-
-    for refused_app in [
-        app("shop", "v4")?.set("push.allow_missing_files", false)?,
-        app("shop", "v4")?.set("push.branches.main", "staging")?,
-    ] {
-        let reason = push(refused_app)?;
-        check!(reason.contains("cannot fetch the submodule notes"), "{reason}");
-    }
-    check_eq!(push(app("shop", "v5")?.set("push.allow_missing_files", true)?)?, "succeeded", "if allowed");
-    await_warnings(0)?;
+    check_eq!(push(app("shop", "v3")?.set("push.allow_missing_files", true)?)?, "succeeded", "if allowed");
     drop(gitea);
     cluster.close()
 }
@@ -118,13 +86,14 @@ fn current_cli(cluster: &Cluster) -> Result<Cli> {
     Ok(Cli { binary: paths::temps_binary()?, ..cluster.cli() })
 }
 
-fn upgrade_node(cluster: &mut Cluster) -> Result {
+fn upgrade_node(cluster: &mut Cluster, binary: &Path) -> Result {
+    let (major, minor) = paths::version_of(binary)?;
     cluster.nodes[0].kill()?;
-    cluster.nodes[0].use_binary(&paths::temps_binary()?);
+    cluster.nodes[0].use_binary(binary);
     cluster.nodes[0].restart()?;
     wait::until("the node to report its new version", DEPLOY_TIMEOUT, || {
         let listing = cluster.cli().json(&["nodes", "list"]).unwrap_or_default();
-        listing["nodes"][0]["version"].as_str().is_some_and(|version| version != "0.7.0")
+        json_str(&listing["nodes"][0], "version").starts_with(&format!("{major}.{minor}."))
     })
 }
 
@@ -151,10 +120,6 @@ fn check_routes(cluster: &Cluster, project: &str, expected: (bool, &str)) -> Res
     let (headers, health) = (get("/api/headers")?.text(), get("/api/up")?);
     check_eq!((headers.contains(&login), health.header("location")), expected, "{project}: {headers}");
     Ok(())
-}
-
-fn count_warnings(output: &str) -> usize {
-    output.matches("as in temps 0.7").count()
 }
 
 /// Returns the final phase of the commit's deployment, or why the commit was not deployed.

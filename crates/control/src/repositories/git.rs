@@ -85,8 +85,7 @@ pub struct Verdict {
     pub environment: Option<String>,
     /// Whether a rule left the commit out. Any other commit that is not deployed was refused.
     pub is_skipped: bool,
-    /// Warnings for the user: the application has an unmet requirement, or the deployment still relies on a
-    /// default from version 0.7.
+    /// Warnings for the user, such as an unmet requirement of the application.
     pub warnings: Vec<String>,
 }
 

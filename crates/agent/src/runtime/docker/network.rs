@@ -34,8 +34,8 @@ use crate::runtime::{InstanceJob, StartError};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NetworkOptions {
     pub address_range: Option<AddressRange>,
-    /// Whether to enable IPv6 on new networks, provided that the machine supports it safely. If `None`, IPv6
-    /// is enabled only for environments that were created with Temps 0.16 or later.
+    /// Whether to enable IPv6 on new networks, provided that the machine supports it safely. It is enabled
+    /// by default.
     pub ipv6: Option<bool>,
 }
 
