@@ -8,4 +8,5 @@ pub mod http_client;
 pub mod linearizability;
 pub mod registers;
 pub mod repository;
+pub mod terminal;
 pub mod watcher;
