@@ -16,6 +16,7 @@ mod incidents;
 mod left_out;
 mod legacy_defaults;
 mod live;
+mod masking;
 mod order;
 mod passwords;
 mod reasons;
