@@ -278,7 +278,7 @@ async fn provide(
 ) -> Result<(), Failure> {
     if setup.unmet.iter().flat_map(|need| &need.remedies).any(provision::is_in_cluster) {
         let mode = if args.interactive { ConfirmMode::Prompt } else { ConfirmMode::AssumeYes };
-        setup.variables = provision::run(console, application, setup, mode).await?;
+        setup.variables = provision::run(console, directory, application, setup, mode).await?;
     }
     let text = text_file::read_from_dir(directory, NAME, file::MAX_BYTES)
         .map_err(|error| Failure::other(format!("{}: {error}", escape(&args.shown_path()))))?;

@@ -77,7 +77,9 @@ pub(super) async fn set(console: &mut Console, args: SetArgs) -> Result<Code, Fa
     }
     let (project, environment) = resolve_target(console, project, target)?;
     let request = SetSettingsRequest { project, environment, set: overrides, unset };
-    let response = console.client()?.send(&request, Api::set_settings).await?;
+    let response = console
+        .send_to_declared((&request.project, &request.environment), &request, Api::set_settings)
+        .await?;
     let SetSettingsRequest { project, environment, set, unset } = request;
     if console.screen.is_json() {
         let value = json!({

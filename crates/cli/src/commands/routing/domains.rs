@@ -95,7 +95,8 @@ async fn add(
     let has_certificate = !certificate.is_empty();
     let (project, environment) = (console.project(target)?, console.environment(target)?);
     let request = AddDomainRequest { project, environment, name, certificate, key };
-    let response = console.client()?.send(&request, Api::add_domain).await?;
+    let response =
+        console.send_to_declared((&request.project, &request.environment), &request, Api::add_domain).await?;
     let AddDomainRequest { project, environment, name, .. } = request;
     if console.screen.is_json() {
         let value = json!({

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use temps_deploy::runtimes;
+use temps_project::Directory;
 use temps_project::build_plan::AvailableRuntimes;
 use temps_project::needs::{KeyFormat, Remedy};
 use temps_wire::client::{Api, Client, ClientError};
@@ -16,6 +17,7 @@ use temps_wire::proto::{
 };
 
 use crate::commands::needs::{Application, CAUTION};
+use crate::commands::projects::declared;
 use crate::commands::{Console, databases};
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, escape};
@@ -29,6 +31,7 @@ pub(super) fn is_in_cluster(remedy: &Remedy) -> bool {
 /// afterwards.
 pub(super) async fn run(
     console: &mut Console,
+    directory: &Directory,
     application: Application<'_>,
     setup: &super::Setup,
     mode: ConfirmMode,
@@ -102,6 +105,14 @@ pub(super) async fn run(
     // answering the prompts.
     names = application.variable_names(&client).await?;
     secrets.retain(|secret| names.insert(secret.name.clone()));
+    if !secrets.is_empty() || !requests.is_empty() {
+        declared::create(
+            &client,
+            (application.project, application.environment),
+            declared::names_in(directory),
+        )
+        .await?;
+    }
     if !secrets.is_empty() {
         let list = Vec::from_iter(secrets.iter().map(|secret| secret.name.as_str())).join(", ");
         let (project, environment) = (application.project.to_owned(), application.environment.to_owned());
