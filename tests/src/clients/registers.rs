@@ -58,6 +58,7 @@ pub struct Registers {
 impl Registers {
     /// Creates a handle to the cluster's registers. In a new cluster, all registers are unset.
     pub fn new(cluster: &Cluster) -> Result<Self> {
+        cluster.create_project(PROJECT)?;
         let ca_path = cluster.nodes[0].dir().join("identity/ca.pem");
         Ok(Self {
             nodes: cluster.nodes.iter().map(|node| (node.name.clone(), node.config.listen_addr)).collect(),

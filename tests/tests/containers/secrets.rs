@@ -20,6 +20,7 @@ fn application_reads_secret_from_file() -> Result {
         let file = cluster.root().join("tls.key");
         fs::write(&file, SECRET_VALUE)?;
         let path = file.to_string_lossy().into_owned();
+        cluster.create_project("sealed")?;
         cluster.cli().text(&["secrets", "set", "tls.key", "-p", "sealed", "--as-file", "--file", &path])?;
         let app = App::named("sealed", "v1")?.env("FILE", "/run/secrets/tls.key")?;
         cluster.deploy_ok(&app)?;

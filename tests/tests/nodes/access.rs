@@ -40,6 +40,7 @@ fn project_token_cannot_access_other_projects() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let hidden_deployment = cluster.deploy_ok(&App::named("hidden", "v1")?)?;
         let number = hidden_deployment.number.to_string();
+        cluster.create_project("own")?;
         let token = cluster.cli().text(&[
             "tokens",
             "create",
@@ -190,6 +191,7 @@ fn logs_setup_code_once_and_protects_last_admin() -> Result {
         check_eq!(code_counts, [1, 0, 0], "only the founding node logs a code, once");
 
         let cli = cluster.cli();
+        cluster.create_project("own")?;
         let code =
             cli.text(&["people", "add", "anna@example.com", "--role", "deployer", "--project", "own"])?;
         check!(code.starts_with("tempscode1."), "{code}");

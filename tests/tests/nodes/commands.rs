@@ -85,6 +85,7 @@ fn owner_opens_a_failed_release_and_restarts_it_with_a_corrected_variable() -> R
         check!(output.stderr.contains("temps deployments redeploy 3"), "{output:#?}");
 
         let other = cluster.deploy_ok(&App::named("blog", "v9")?)?.number.to_string();
+        cli.text(&["projects", "create", "shop", "-e", "staging"])?;
         cli.text(&["env", "set", "-p", "shop", "-e", "staging", "A=1"])?;
         let deployer = cluster.cli_with_role("deployer", &["shop"])?;
         check_eq!(version(&deployer, &["--deployment", "3"])?.stdout, "v2\n", "a deployer's output");

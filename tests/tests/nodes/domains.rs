@@ -361,6 +361,7 @@ fn domain_is_verified_and_belongs_to_one_environment() -> Result {
         check!(stdout.contains("a node of this cluster"), "{stdout}");
         let output = verify("9")?;
         check!(output.code == 1 && output.stdout.contains("cannot connect"), "{output:#?}");
+        cluster.create_project("another")?;
         let output = cluster.cli().run(&["domains", "add", &name, "-p", "another"])?;
         check!(output.code == 6 && output.stderr.contains("belongs to project \"verified\""), "{output:#?}");
         let output = cluster.cli().run(&["domains", "verify", "nobody.example"])?;

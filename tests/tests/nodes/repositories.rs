@@ -32,6 +32,7 @@ fn deploys_connected_repository_and_reports_status() -> Result {
         gitea.host("shop", &repository)?;
         gitea.edit("shop", &serde_json::json!({ "name": "store" }))?;
 
+        cluster.create_project("shop")?;
         let token_path = gitea.token_path();
         for (name, flags, reason) in
             [("shop", &[][..], "private"), ("absent", &["--allow-private"][..], "Repository not found")]

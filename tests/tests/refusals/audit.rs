@@ -62,6 +62,7 @@ fn refused_requests_are_logged_and_counted() -> Result {
             let name = format!("temps_api_refusals_total{{kind=\"{kind}\"}} ");
             Ok(metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap_or_default().parse()?)
         };
+        cluster.create_project("shop")?;
         let counts =
             || -> Result<_> { Ok([count("forbidden")?, count("sign_in")?, count("unauthenticated")?]) };
         let token =

@@ -49,7 +49,7 @@ fn valkey_imports_restores_rotates_and_refuses_what_it_lacks() -> Result {
         (&format!("import pages {dump} --jobs 2"), "only for PostgreSQL"),
         ("export pages - --sql", "only for PostgreSQL"),
         ("cutover pages", "only for PostgreSQL"),
-        ("link pages --for blog --pool", "only for PostgreSQL"),
+        ("link pages --for shop --pool", "only for PostgreSQL"),
         ("url pages --read-only", "only for PostgreSQL"),
         ("update pages --set work_mem=16MB", "only for PostgreSQL"),
         ("backup pages", "a cache has no backups"),
@@ -113,6 +113,7 @@ fn valkey_runs_celery_and_bullmq_through_reboots_and_a_lost_machine_timed() -> R
         valkey(&cluster, DATABASE, "client list").is_ok_and(|list| list.matches("user=sentinel").count() == 6)
     })?;
     for project in PROJECTS {
+        cluster.create_project(project)?;
         run(&cluster, &format!("link {DATABASE} --for {project}"))?;
         databases::cli(&cluster).text(&[
             "deploy",

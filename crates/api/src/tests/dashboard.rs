@@ -1,6 +1,7 @@
 mod assets;
 mod lists;
 mod logs_page;
+mod names;
 mod nodes;
 mod previews;
 

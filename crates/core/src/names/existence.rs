@@ -233,3 +233,6 @@ fn hint(suggestion: Option<&str>) -> String {
 fn not_found(text: &str, arguments: &str) -> Rejection {
     Rejection::NotFound { subject: format!("{text}, run `temps projects create {arguments}`") }
 }
+
+#[cfg(test)]
+mod tests;

@@ -59,6 +59,7 @@ impl Gitea {
 
     /// Connects a repository to the project of the same name, and returns the secret for webhooks.
     pub fn connect(&self, cluster: &Cluster, name: &str) -> Result<String> {
+        cluster.create_project(name)?;
         let (url, token_path) = (self.url(name), self.token_path());
         let flags = ["--forge", "gitea", "--allow-private", "--token-file", &token_path, "-p", name];
         let response = cluster.cli().json(&[&["repositories", "connect", &url][..], &flags].concat())?;

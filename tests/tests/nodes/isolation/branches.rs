@@ -84,6 +84,7 @@ fn isolation_agit_pull_request_requires_approval() -> Result {
 #[test]
 fn isolation_branch_cannot_claim_undeployed_environment() -> Result {
     with_cluster(Backend::Processes, |cluster| {
+        cluster.cli().text(&["projects", "create", "ready", "-e", "staging"])?;
         cluster.set_secret("ready", "staging", "KEY", "CANARY")?;
         let repository = scoped_repository(cluster, "ready")?;
         repository.commit(&app("ready", "v1")?, "Begin")?;

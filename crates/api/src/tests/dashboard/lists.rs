@@ -31,7 +31,7 @@ impl<'a> DashboardUser<'a> {
         Self { browser, csrf_token }
     }
 
-    async fn submit(&self, path: &str, fields: &[(&str, &str)]) -> TestResponse {
+    pub(super) async fn submit(&self, path: &str, fields: &[(&str, &str)]) -> TestResponse {
         let fields = fields.iter().map(|(name, value)| (*name, (*value).to_owned()));
         let fields: Vec<_> = [("word", self.csrf_token.clone())].into_iter().chain(fields).collect();
         self.browser.post(path, &fields, &[]).await

@@ -1,0 +1,26 @@
+use temps_core::model::ClusterState;
+use temps_core::version::FORMAT_0_17;
+
+use super::super::cluster::Cluster;
+use super::lists::{DashboardUser, assert_contains};
+
+/// The rule also holds in an upgraded cluster that has not switched its log format, and does not switch it.
+#[tokio::test]
+async fn forms_create_a_name_only_on_purpose() {
+    let current = Cluster::start(1).await;
+    let mut state = ClusterState::clone(&current.log.state());
+    state.version = FORMAT_0_17;
+    for cluster in [current.serve_state(state).await, current] {
+        let (user, format) = (DashboardUser::sign_in(&cluster).await, cluster.log.state().version);
+        user.submit_and_follow("/projects", &[("name", "shop")]).await;
+        let fields = [("name", "www.example.com"), ("project", "shop"), ("environment", "producton")];
+        let refusal = user.submit("/domains/add", &fields).await;
+        assert_eq!(refusal.status, 404);
+        assert_contains(&refusal.text, &["did you mean", "temps projects create shop -e producton"]);
+        assert_eq!(cluster.log.state().environments.len(), 0);
+
+        user.submit_and_follow("/projects", &[("name", "shop"), ("environment", "producton")]).await;
+        assert_contains(&user.submit_and_follow("/domains/add", &fields).await, &["www.example.com"]);
+        assert_eq!(cluster.log.state().version, format);
+    }
+}
