@@ -1,5 +1,6 @@
 # .forgejo/workflows/deploy.yml
 # Secret of the repository: TEMPS_TOKEN, from `temps tokens create ci --role deployer --project my-app`.
+# If the project is new, run `temps projects create my-app` before that.
 name: deploy
 on:
   push:

@@ -1,5 +1,6 @@
 # .github/workflows/deploy.yml, with a copy of github-action/ in .github/actions/temps.
 # Secret of the repository: TEMPS_TOKEN, from `temps tokens create ci --role deployer --project my-app`.
+# If the project is new, run `temps projects create my-app` before that.
 name: deploy
 on:
   push:

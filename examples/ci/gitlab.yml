@@ -1,5 +1,6 @@
 # .gitlab-ci.yml
 # Masked variable of the project: TEMPS_TOKEN, from `temps tokens create ci --role deployer --project my-app`.
+# If the project is new, run `temps projects create my-app` before that.
 deploy:
   stage: deploy
   image: debian:12

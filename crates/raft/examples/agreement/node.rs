@@ -165,6 +165,14 @@ impl Peer for ClientService {
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
         let ProposeRequest { key, by: actor, command } = request.into_inner();
         let command = codec::decode(&command).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        // Each client writes to an environment of its own, which its first write creates.
+        if let Command::SetVariables { project, environment, .. } = &command
+            && self.ledger.state().environment(project, environment).is_none()
+        {
+            let (project, environment) = (project.clone(), environment.clone());
+            let created = write(&*self.ledger, Command::CreateEnvironment { project, environment }).await;
+            created.map_err(|error| Status::unavailable(error.to_string()))?;
+        }
         let result = self.ledger.propose(Proposal { key, actor, command }).await;
         let receipt = result.map_err(|error| Status::unavailable(error.to_string()))?;
         receipt.result().map_err(|error| Status::failed_precondition(error.to_string()))?;

@@ -19,7 +19,7 @@ use crate::timeline;
 pub enum TokensCommand {
     /// Create a token; it is shown only once
     #[command(
-        after_help = "With --project, the token can access only that project. The project does not have to exist yet.\n\n\
+        after_help = "With --project, the token can access only that project. Create a new project first, with `temps projects create`.\n\n\
         Examples:\n  temps tokens create ci --role deployer --project my-app --expires 90d > token.txt\n  temps tokens create grafana --role viewer"
     )]
     Create {

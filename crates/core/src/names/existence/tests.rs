@@ -44,7 +44,7 @@ fn environment_commands(project: &str, environment: &str) -> [Value; 4] {
     [
         json!({ "set_variables": { "project": project, "environment": environment, "set": { "A": "1" }, "remove": [] } }),
         json!({ "set_secrets": { "project": project, "environment": environment, "set": secret, "remove": [] } }),
-        json!({ "set_settings": { "project": project, "environment": environment, "set": {}, "unset": ["health_path"] } }),
+        json!({ "set_settings": { "project": project, "environment": environment, "set": {}, "unset": ["health.path"] } }),
         json!({ "add_domain": { "project": project, "environment": environment, "name": "www.example.com" } }),
     ]
 }
