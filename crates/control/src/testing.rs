@@ -48,5 +48,6 @@ pub(crate) async fn bootstrap_ledger() -> Arc<MemoryLedger> {
     let ledger = Arc::new(MemoryLedger::new(NodeId(1), ClusterState::default()));
     write(&ledger, Command::Init { domain: "localhost".to_owned(), token_hash: "00".to_owned() }).await;
     write(&ledger, Command::AddNode(new_node_request("n1"))).await;
+    write(&ledger, Command::CreateProject { name: "shop".to_owned() }).await;
     ledger
 }

@@ -108,10 +108,22 @@ impl Cluster {
         self.log.propose(proposal).await.unwrap().result().unwrap()
     }
 
-    /// Registers a token with the given permissions.
+    /// Creates a project, unless it exists.
+    pub(super) async fn create_project(&self, name: &str) {
+        if self.log.state().project(name).is_none() {
+            self.write(Command::CreateProject { name: name.to_owned() }).await;
+        }
+    }
+
+    /// Registers a token with the given permissions, and creates their projects.
     pub(super) async fn register_token(&self, name: &str, token: &ApiToken, grant: impl Into<Grant>) {
-        let (name, hash) = (name.to_owned(), token.hash());
-        self.write(Command::CreateToken(NewToken { name, hash, grant: grant.into(), ttl: None })).await;
+        let (name, hash, grant) = (name.to_owned(), token.hash(), grant.into());
+        if let Grant::Projects(projects) = &grant {
+            for project in projects.keys() {
+                self.create_project(project).await;
+            }
+        }
+        self.write(Command::CreateToken(NewToken { name, hash, grant, ttl: None })).await;
     }
 
     /// Applies `actions` as if the planner had proposed them.

@@ -214,6 +214,7 @@ async fn cluster_with_certificate(server: &MockAcmeServer, name: &str) -> (Arc<M
     write(&ledger, Command::Init { domain: "localhost".to_owned(), token_hash: "00".to_owned() }).await;
     let (certificate, id) = test_certificate(name);
     let [project, environment, name] = ["shop", "production", name].map(str::to_owned);
+    write(&ledger, Command::CreateProject { name: project.clone() }).await;
     write(&ledger, Command::AddDomain { project, environment, name }).await;
     write(&ledger, Command::SetAcme { acme: Some(server.acme_settings()), basis: None }).await;
     write(&ledger, Command::Certify(AcmeUpdate::Issued(certificate))).await;

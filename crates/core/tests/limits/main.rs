@@ -187,7 +187,12 @@ fn with_processes(count: usize, instances: usize) -> Value {
 fn prepare(path: &str, count: usize) -> Cluster {
     let mut cluster = Cluster::new();
     let mut requests = Vec::new();
+    if path.ends_with("/Projects") || path.ends_with(".projects") {
+        requests
+            .extend(names(count + 1, "project#").map(|name| json!({ "create_project": { "name": name } })));
+    }
     if path.contains("secrets") {
+        requests.push(json!({ "create_project": { "name": "shop" } }));
         requests.push(request("set_secrets.set", count));
     }
     if path.ends_with(".require") {

@@ -59,7 +59,7 @@ fn all_commands(project: &str, environment: &str) -> impl Iterator<Item = Value>
         add_user(project),
         json!({ "create_token": { "name": "new", "hash": "dd", "role": { project: "viewer" } } }),
         json!({ "add_channel": {
-            "name": "hook", "receiver": { "webhook": { "host": "example.com" } }, "secret": "{}", "root": null,
+            "name": "hook", "receiver": { "type": "webhook", "host": "example.com" }, "secret": "{}", "root": null,
             "projects": [project], "topics": [], "allow_private": false,
         } }),
         json!({ "repositories": { "connect": {
