@@ -56,7 +56,10 @@ pub(in crate::commands) async fn run(console: &mut Console, args: StatusArgs) ->
         return Ok(code);
     }
     if args.check {
-        let lines: Vec<_> = problems.iter().map(|problem| escape(problem)).collect();
+        // Data that has not reached its destination is no failure, but it is not `ok` either.
+        let unsaved = conditions.iter().filter(|c| c.kind() == Some(ProblemKind::NotInDestination));
+        let warnings = unsaved.map(|c| format!("warning: {}; see `temps backups`", escape(&c.text)));
+        let lines: Vec<_> = problems.iter().map(|problem| escape(problem)).chain(warnings).collect();
         console.screen.print(&if lines.is_empty() { "ok".to_owned() } else { lines.join("\n") })?;
         return Ok(code);
     }
