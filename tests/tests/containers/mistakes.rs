@@ -1,6 +1,7 @@
 //! One table of an owner's ordinary mistakes, which runs through the CLI, the HTTP API, the dashboard and git. No
 //! mistake may lose data, open a site or report a false success, and each can be made on purpose.
 
+mod backups;
 mod names;
 mod operator;
 mod secrets;
