@@ -22,7 +22,7 @@ use temps_tests::error::{Context, Result};
 use temps_tests::{check, check_eq, paths, wait};
 
 use self::clock::{DAY, HOUR, MINUTE};
-use self::duties::{Duty, is_since, serves_https};
+use self::duties::{Duty, serves_https};
 use self::site::{DOMAIN, Site};
 use crate::leader::crash_in_phases;
 

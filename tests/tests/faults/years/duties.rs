@@ -115,7 +115,7 @@ impl Duty {
     }
 }
 
-pub(super) fn is_since(time: &Value, start: Timestamp) -> bool {
+fn is_since(time: &Value, start: Timestamp) -> bool {
     time.as_str().and_then(|time| time.parse::<Timestamp>().ok()).is_some_and(|time| time >= start)
 }
 
