@@ -64,20 +64,17 @@ pub fn check_instruction(instruction: &str) -> Result<(), EngineRequest> {
     }
     let arguments = capture(ADD, instruction).unwrap_or_default();
     let words: Vec<_> = arguments.split_whitespace().flat_map(|word| word.split(',')).collect();
-    let is_remote = |index: usize| {
+    let is_remote = |(index, word): &(usize, &&str)| {
         // Every URL and Git remote has a colon before its first slash. A variable or an escape sequence can hide
         // that colon, and a base image can set any variable.
-        let start = words[index].split('/').next().unwrap_or_default();
+        let start = word.split('/').next().unwrap_or_default();
         let is_source = index + 1 < words.len();
-        words[index].contains("://") || is_source && start.contains([':', '$', '\\']) || is_match("@.*:", start)
+        // The last word is the target, unless the engine has already expanded the target to nothing.
+        is_source && start.contains([':', '$', '\\']) || word.contains("://") || is_match("@.*:", start)
     };
-    match (0..words.len()).find(|index| is_remote(*index)) {
-        Some(index) => {
-            let source = words[index].trim_matches(['[', ']', '"']);
-            Err(EngineRequest::Download(sanitize(source, MAX_QUOTED_CHARS)))
-        }
-        None => Ok(()),
-    }
+    words.iter().enumerate().find(is_remote).map_or(Ok(()), |(_, source)| {
+        Err(EngineRequest::Download(sanitize(source.trim_matches(['[', ']', '"']), MAX_QUOTED_CHARS)))
+    })
 }
 
 #[cfg(test)]
