@@ -30,18 +30,27 @@ impl Console {
         Ok(Some(environment).filter(|environment| environment.origin != Origin::Default))
     }
 
-    /// Returns the project and environment of a command whose output does not name them, such as a log. A person
-    /// is told what has selected them.
+    /// Returns the project and environment of a command whose output does not name them, such as a table.
     pub(super) fn announce(&mut self, target: &Target) -> Result<(String, String), Failure> {
+        let (project, environment) = (self.project(target)?, self.environment(target)?);
+        self.note_selection(target, (&project, &environment))?;
+        Ok((project, environment))
+    }
+
+    /// Tells a person the target and what has selected it, unless they have typed it.
+    pub(super) fn note_selection(
+        &mut self,
+        target: &Target,
+        (project, environment): (&str, &str),
+    ) -> Result<(), Failure> {
         let selections = [
             self.selected_project(target.project.as_deref())?,
             self.selected_environment(target.environment.as_deref())?,
         ];
-        let (project, environment) = (self.project(target)?, self.environment(target)?);
         if let Some(origins) = implicit_origins(&selections).filter(|_| self.screen.options.is_tty.stderr) {
-            self.screen.note(&format!("{project} ({environment}), selected by {origins}"));
+            self.screen.note(&escape(&format!("{project} ({environment}), selected by {origins}")));
         }
-        Ok((project, environment))
+        Ok(())
     }
 
     /// Returns the project and environment that a list is narrowed to. An empty name stands for all.

@@ -23,6 +23,7 @@ mod other_tools;
 mod repositories;
 mod secrets;
 mod settings;
+mod targets;
 mod variable_values;
 
 use std::fs;

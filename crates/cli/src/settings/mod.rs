@@ -76,7 +76,7 @@ impl EnvVars {
         )
     }
 
-    pub(crate) fn from_pairs<const N: usize>(pairs: [(&str, &str); N]) -> Self {
+    pub(crate) fn from_pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         Self(pairs.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect())
     }
 

@@ -62,6 +62,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> R
         None => {
             let project = console.project(&args.target)?;
             let environment = previews::environment_or_branch(console, &project, &args.target).await?;
+            console.note_selection(&args.target, (&project, &environment))?;
             (project, environment)
         }
     };

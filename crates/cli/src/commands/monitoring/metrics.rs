@@ -66,13 +66,9 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
             Failure::usage("--step must be a whole number of seconds").help("for example: 1s, 10s or 5m")
         );
     }
-    let request = GetHistoryRequest {
-        project: console.project(&args.target)?,
-        environment: console.environment(&args.target)?,
-        since_ms,
-        step_ms,
-        ..GetHistoryRequest::default()
-    };
+    let (project, environment) = console.announce(&args.target)?;
+    let request =
+        GetHistoryRequest { project, environment, since_ms, step_ms, ..GetHistoryRequest::default() };
     let history = console.client()?.send(&request, Api::get_history).await?;
     let (project, environment) = (&request.project, &request.environment);
     let usage_request = GetUsageRequest {

@@ -107,15 +107,14 @@ pub(in crate::commands) async fn run(console: &mut Console, command: JobsCommand
 
 impl JobArgs {
     fn into_request(self, console: &mut Console) -> Result<JobRequest, Failure> {
-        let project = console.project(&self.target)?;
-        let environment = console.environment(&self.target)?;
+        let (project, environment) = console.announce(&self.target)?;
         Ok(JobRequest { project, environment, job: self.job })
     }
 }
 
 async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
-    let request =
-        ListJobsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let (project, environment) = console.announce(target)?;
+    let request = ListJobsRequest { project, environment };
     let jobs = console.client()?.send(&request, Api::list_jobs).await?.jobs;
     let ListJobsRequest { project, environment } = request;
     if console.screen.is_json() {
@@ -153,7 +152,9 @@ fn print_queued(console: &mut Console, request: &JobRequest, number: u64) -> Res
             &json!({ "project": project, "environment": environment, "job": job, "run": number }),
         )?;
     } else {
-        console.screen.print(&format!("Run {number} of job {job} is queued."))?;
+        console
+            .screen
+            .print(&format!("Run {number} of job {job} of {project} ({environment}) is queued."))?;
         console.screen.note(&format!(
             "Follow it with  temps jobs logs {job} --run {number} -f -p {project} -e {environment}"
         ));

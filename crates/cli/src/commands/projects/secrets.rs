@@ -191,7 +191,7 @@ async fn update(
             .screen
             .print_json(&json!({ "set": secret_names, "removed": request.remove, "no_change": no_change }))?;
     } else if no_change {
-        console.screen.print("Nothing changed.")?;
+        console.screen.print(&format!("Nothing changed in {}.", subject(&request)))?;
     } else {
         let (project, environment) = (escape(&request.project), escape(&request.environment));
         console.screen.print(&format!(
@@ -220,6 +220,10 @@ async fn send_changes(
     Ok((request, response.no_change))
 }
 
+fn subject(request: &SetSecretsRequest) -> String {
+    format!("{} ({})", request.project, request.environment)
+}
+
 async fn withdraw_secrets(
     console: &mut Console,
     target: &Target,
@@ -231,11 +235,14 @@ async fn withdraw_secrets(
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "withdrawn": request.withdraw, "no_change": no_change }))?;
     } else if no_change {
-        console.screen.print("Nothing changed: the live release has these values.")?;
+        console.screen.print(&format!(
+            "Nothing changed: the live release of {} has these values.",
+            subject(&request)
+        ))?;
     } else {
         let names = escape(&request.withdraw.join(", "));
         console.screen.print(&format!(
-            "Withdrew the new value of {names}. The next deployment runs with what the live release has."
+            "Withdrew the new value of {names} in {}. The next deployment runs with what the live release has.", subject(&request)
         ))?;
     }
     Ok(Code::Success)
@@ -247,16 +254,21 @@ async fn retire_secrets(console: &mut Console, target: &Target, names: Vec<Strin
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "retired": request.retire, "no_change": no_change }))?;
     } else if no_change {
-        console.screen.print("No release has an old value of the given secrets.")?;
+        console
+            .screen
+            .print(&format!("No release of {} has an old value of the given secrets.", subject(&request)))?;
     } else {
-        console.screen.print("Erased the old values. All releases now use the latest value.")?;
+        console.screen.print(&format!(
+            "Erased the old values. All releases of {} now use the latest value.",
+            subject(&request)
+        ))?;
     }
     Ok(Code::Success)
 }
 
 async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
-    let request =
-        ListSecretsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let (project, environment) = console.announce(target)?;
+    let request = ListSecretsRequest { project, environment };
     let secrets = console.client()?.send(&request, Api::list_secrets).await?.secrets;
     if console.screen.is_json() {
         let items: Vec<_> = secrets

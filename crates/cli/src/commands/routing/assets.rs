@@ -53,8 +53,8 @@ pub(in crate::commands) async fn run(console: &mut Console, command: AssetsComma
 }
 
 async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
-    let request =
-        ListAssetsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let (project, environment) = console.announce(target)?;
+    let request = ListAssetsRequest { project, environment };
     let response = console.client()?.send(&request, Api::list_assets).await?;
     let ListAssetsRequest { project, environment } = request;
     if console.screen.is_json() {

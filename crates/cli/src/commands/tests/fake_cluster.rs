@@ -13,6 +13,7 @@ mod lifecycle;
 mod node;
 mod nodes;
 mod notifications;
+mod recorder;
 mod repositories;
 mod secrets;
 mod settings;
@@ -23,6 +24,7 @@ use tonic::{Response, Status};
 
 use node::FakeNode;
 pub(super) use node::{ClusterHandle, start};
+pub(super) use recorder::Recorder;
 pub(super) use state::FakeCluster;
 
 type Reply<T> = Result<Response<T>, Status>;

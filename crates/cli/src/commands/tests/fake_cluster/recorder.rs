@@ -1,0 +1,77 @@
+//! A node that records what it is asked, and answers with empty messages. It lets any command start.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::Response;
+use futures_util::StreamExt;
+use parking_lot::Mutex;
+use temps_core::model::NodeId;
+use temps_identity::NodeIdentity;
+use temps_identity::token::ApiToken;
+use temps_wire::proto::{Deployment, DeploymentDetail};
+use temps_wire::serve::serve;
+use tokio::net::TcpListener;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::server::Grpc;
+use tonic::service::Routes;
+use tonic_prost::ProstCodec;
+use tower::service_fn;
+
+/// How often a request is answered. The next time it is refused, which ends a command that polls.
+const MAX_REPETITIONS: usize = 2;
+
+pub(in crate::commands::tests) struct Recorder {
+    pub(in crate::commands::tests) endpoint: String,
+    pub(in crate::commands::tests) token: String,
+    /// The operation and the first message of each request.
+    pub(in crate::commands::tests) requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Recorder {
+    /// Every deployment of this node belongs to `project` and `environment`.
+    pub(in crate::commands::tests) async fn start(project: &str, environment: &str) -> Self {
+        let identity = NodeIdentity::bootstrap("test", NodeId(1)).unwrap();
+        let token = ApiToken::random(identity.ca_fingerprint().unwrap()).reveal();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let requests = Arc::<Mutex<Vec<String>>>::default();
+        let (project, environment) = (project.to_owned(), environment.to_owned());
+        let deployment = Deployment { project, environment, ended: true, ..Deployment::default() };
+        let shared = Arc::clone(&requests);
+        let router =
+            Router::new().fallback(move |request| answer(Arc::clone(&shared), deployment.clone(), request));
+        tokio::spawn(async move {
+            serve(listener, &identity, Arc::default(), Routes::from(router), std::future::pending()).await
+        });
+        Self { endpoint, token, requests }
+    }
+}
+
+async fn answer(
+    requests: Arc<Mutex<Vec<String>>>,
+    deployment: Deployment,
+    request: Request,
+) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    let message = body.into_data_stream().next().await.and_then(Result::ok).unwrap_or_default();
+    let record = format!("{} {}", head.uri.path(), String::from_utf8_lossy(&message));
+    let repetitions = requests.lock().iter().filter(|earlier| **earlier == record).count();
+    let is_refused = repetitions >= MAX_REPETITIONS || record.contains("/RunCommand ");
+    let is_deployment = record.contains("/GetDeployment ");
+    requests.lock().push(record);
+    let detail =
+        DeploymentDetail { deployment: is_deployment.then_some(deployment), ..DeploymentDetail::default() };
+    let handler = service_fn(|_: tonic::Request<()>| {
+        ready(match is_refused {
+            true => Err(Status::unauthenticated("that is enough")),
+            false => Ok(tonic::Response::new(detail.clone())),
+        })
+    });
+    // A frame header that announces an empty message.
+    let request = Request::from_parts(head, axum::body::Body::from(vec![0; 5]));
+    Grpc::new(ProstCodec::default()).unary(handler, request).await
+}
