@@ -13,6 +13,14 @@ use crate::version::{FORMAT_0_16, FORMAT_0_17};
 
 const HOUR: u64 = 3_600_000;
 
+impl Cluster {
+    pub(super) fn create_projects(&mut self, names: &[&str]) {
+        for name in names {
+            self.write_ok(Command::CreateProject { name: (*name).to_owned() });
+        }
+    }
+}
+
 pub(super) fn token(name: &str, grant: impl Into<Grant>, ttl: Option<u64>) -> Command {
     let (name, hash) = (name.to_owned(), format!("hash of {name}"));
     Command::CreateToken(NewToken { name, hash, grant: grant.into(), ttl })
@@ -157,6 +165,7 @@ fn setup_code_creates_exactly_one_admin() {
 #[test]
 fn protects_the_last_admin() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     // None of these counts as a remaining admin: a user without a password, an expiring token, a
     // project-level admin.
     let Resource::User(anna) = cluster.write_ok(add_user("anna", Role::Admin)) else { panic!() };
@@ -255,6 +264,7 @@ fn sessions_expire_and_are_limited_to_ten_per_user() {
 #[test]
 fn hides_project_name_from_callers_without_access() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["hidden", "shop"]);
     let add_domain = |project: &str| Command::AddDomain {
         project: project.to_owned(),
         environment: "production".to_owned(),

@@ -51,6 +51,7 @@ fn records_each_requested_change_once() {
         ["cluster ann - | cluster found | - | localhost | done", "node n1 - | node join | - | n1 | done"],
         "node reports are not audited"
     );
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(add_user("anna", project_grant("shop", Role::Deployer)));
     assert_eq!(cluster.newest_audit_line(), "cluster ann - | person add | - | anna: deployer in shop | done");
     cluster.write_ok(redeem_code("code of anna", None));
@@ -119,6 +120,7 @@ fn records_each_requested_change_once() {
 #[test]
 fn records_secret_names_but_not_values() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(Command::SetVariables {
         project: "shop".to_owned(),
         environment: "production".to_owned(),

@@ -47,6 +47,7 @@ fn remove_shop(cluster: &mut Cluster) {
 #[test]
 fn wildcard_outlives_the_last_application() {
     let mut cluster = with_wildcard();
+    cluster.create_projects(&["blog"]);
     remove_shop(&mut cluster);
     cluster.write_ok(add_domain("blog", "www.old.test"));
     cluster.write_ok(remove_domain("www.old.test"));
@@ -71,6 +72,7 @@ fn older_format_removes_the_wildcard_with_the_last_application() {
 #[test]
 fn orders_certificates_only_for_former_addresses_that_existed() {
     let mut cluster = with_shop_at_old_domain();
+    cluster.create_projects(&["blog"]);
     cluster.write_ok(add_domain("blog", "blog.test"));
     cluster.write_ok(Command::SetAcme { acme: Some(acme()), basis: None });
     cluster.write_ok(set("new.test"));
@@ -121,6 +123,7 @@ fn refuses_domain_whose_addresses_belong_to_others() {
         (add_domain("bank", "undeployed.new.test"), "the address of undeployed"),
     ] {
         let mut cluster = with_shop_at_old_domain();
+        cluster.create_projects(&["bank", "undeployed"]);
         cluster.write_ok(add_domain("undeployed", "other.test"));
         cluster.write_ok(claim);
         let error = cluster.write_err(set("new.test"));
@@ -131,6 +134,7 @@ fn refuses_domain_whose_addresses_belong_to_others() {
 #[test]
 fn other_projects_cannot_claim_current_or_former_addresses() {
     let mut cluster = with_shop_at_old_domain();
+    cluster.create_projects(&["bank"]);
     cluster.write_ok(add_domain("shop", "shop.new.test"));
     cluster.write_ok(set("new.test"));
     for host in ["shop.old.test", "*.old.test", "shop.new.test", "*.new.test"] {
@@ -145,6 +149,7 @@ fn other_projects_cannot_claim_current_or_former_addresses() {
 #[test]
 fn address_of_cancelled_first_deployment_does_not_return() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["bank"]);
     cluster.write_ok(deploy_to("shop", "production"));
     cluster.write_ok(set("new.test"));
     cluster.write_ok(Command::Cancel { deployment: DeploymentId(1) });
@@ -198,6 +203,7 @@ fn first_deployment_does_not_take_an_address_that_was_claimed_meanwhile() {
 #[test]
 fn refuses_domain_that_another_projects_certificate_covers() {
     let mut cluster = with_shop_at_old_domain();
+    cluster.create_projects(&["bank"]);
     cluster.write_ok(add_domain("bank", "x.new.test"));
     let uploaded = Certificate { environment: Some(EnvironmentId(2)), ..certificate(&["*.new.test"], 9_000) };
     std::sync::Arc::make_mut(&mut cluster.state.tls.certificates).insert(CertificateId(1), uploaded);

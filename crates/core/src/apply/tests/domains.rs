@@ -89,6 +89,7 @@ impl Cluster {
 #[test]
 fn domain_belongs_to_one_environment() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop", "blog"]);
     cluster.succeed(deploy('a', with_domain("shop.example")));
     cluster.write_ok(add_domain("shop", "www.shop.example"));
     assert!(matches!(cluster.write(add_domain("shop", "www.shop.example")).outcome, Outcome::NoChange(_)));
@@ -169,6 +170,7 @@ fn orders_certificates_for_eligible_domains() {
 #[test]
 fn deployment_brings_the_failed_orders_of_its_names_forward() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop", "blog"]);
     cluster.succeed(deploy('a', with_domain("shop.example")));
     cluster.write_ok(add_domain("shop", "limited.example"));
     cluster.write_ok(add_domain("blog", "blog.example"));
@@ -311,6 +313,7 @@ fn acme_account_is_tied_to_its_directory() {
 #[test]
 fn wildcard_certificate_enables_https_redirect_only_for_its_environment() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop", "blog"]);
     cluster.succeed(deploy('a', with_domain("shop.example")));
     cluster.write_ok(add_domain("blog", "blog.example"));
     cluster.write_ok(add_domain("shop", "*.wild.example"));

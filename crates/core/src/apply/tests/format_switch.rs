@@ -8,6 +8,7 @@ use crate::version::{FORMAT_0_16, for_command, switch_before};
 
 fn old_cluster() -> Cluster {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     for (name, grant) in [
         ("root", Grant::Global(Role::Admin)),
         ("ci", Grant::Global(Role::Deployer)),

@@ -21,6 +21,7 @@ pub(super) fn set_node_version(cluster: &mut Cluster, version: &str) {
 }
 
 pub(super) fn create_token(cluster: &mut Cluster, name: &str, roles: &[(&str, Role)]) {
+    roles.iter().for_each(|(project, _)| cluster.create_projects(&[project]));
     let grant = Grant::Projects(roles.iter().map(|(project, role)| ((*project).to_owned(), *role)).collect());
     cluster.write_ok(Command::CreateToken(NewToken {
         name: name.to_owned(),
@@ -124,6 +125,10 @@ fn rollback_keeps_the_path_on_a_shared_domain() {
 #[test]
 fn preview_cannot_take_over_configured_environment() {
     let mut cluster = Cluster::new();
+    cluster.write_ok(Command::CreateEnvironment {
+        project: "shop".to_owned(),
+        environment: "staging".to_owned(),
+    });
     cluster.write_ok(set_secret("staging", "CANARY", &[]));
     cluster.state.version = 12;
     let reason = propose(&mut cluster, "ann", deploy_preview("staging", None)).unwrap_err();
@@ -133,6 +138,7 @@ fn preview_cannot_take_over_configured_environment() {
 #[test]
 fn retiring_a_secret_updates_previews_that_inherited_it() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(set_secret("preview", "FORMER", &[]));
     let first_preview = cluster.succeed(deploy_preview("one", None));
     cluster.succeed(deploy_preview("two", None));
@@ -150,6 +156,7 @@ fn retiring_a_secret_updates_previews_that_inherited_it() {
 #[test]
 fn redeploy_rebuilds_after_build_secret_changes() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.state.nodes.get_mut(&NodeId(1)).unwrap().facts.runtime = Some(RuntimeKind::Docker);
     cluster.write_ok(set_secret("production", "one", &[]));
     let mut command = deploy('a', spec());
@@ -180,6 +187,7 @@ fn removing_project_disconnects_repository_once_cluster_is_upgraded() {
     let counts =
         |cluster: &Cluster| (cluster.state.repositories.len(), cluster.state.notifications.channels.len());
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(connect_command());
     let mut old_cluster = cluster.clone();
     cluster.succeed(deploy('a', spec()));
@@ -199,6 +207,7 @@ fn removing_project_disconnects_repository_once_cluster_is_upgraded() {
 #[test]
 fn comparable_hash_ignores_only_message_wording() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(connect_command());
     cluster.succeed(deploy('a', spec()));
     let mut reworded_cluster = cluster.clone();

@@ -117,6 +117,7 @@ fn approve(commit: &str) -> Command {
 #[test]
 fn each_fork_commit_needs_approval() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     assert!(cluster.write_err(approve("aaa")).contains("no repository"));
     cluster.write_ok(connect_command());
     cluster.write_ok(poll_result(&[("main", "m1"), ("old", "o1")], &[(7, "aaa")]));
@@ -136,6 +137,7 @@ fn each_fork_commit_needs_approval() {
 #[test]
 fn only_default_branch_is_deployed_on_connect() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(connect_command());
     cluster.write_ok(poll_result(&[("main", "m1"), ("old", "o1")], &[]));
     let outcomes = |cluster: &Cluster| -> BTreeMap<String, CommitOutcome> {

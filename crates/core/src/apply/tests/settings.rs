@@ -104,11 +104,12 @@ fn cluster_setting_overrides_file_until_unset() {
 #[test]
 fn setting_the_same_value_twice_is_a_no_op() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     let count_events = |cluster: &Cluster| {
         cluster.state.events.values().filter(|e| matches!(e.kind, EventKind::SettingsChanged(_))).count()
     };
     assert!(cluster.is_no_change(set_settings(&[], &["health.path"])));
-    assert!(cluster.state.projects.is_empty(), "a no-op creates no project");
+    assert!(cluster.state.environments.is_empty(), "a no-op creates no environment");
     cluster.write_ok(set_settings(&["health.path=/up"], &[]));
     assert!(cluster.is_no_change(set_settings(&["health.path=/up"], &["deploy.deadline"])));
     assert_eq!(count_events(&cluster), 1);
@@ -127,6 +128,7 @@ fn setting_the_same_value_twice_is_a_no_op() {
 #[test]
 fn no_op_deploy_still_records_file_value() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(set_settings(&["health.path=/up"], &[]));
     let first = cluster.succeed(deploy('a', health_spec("/")));
     assert!(cluster.is_no_change(deploy('a', health_spec("/up"))));
@@ -139,6 +141,7 @@ fn no_op_deploy_still_records_file_value() {
 #[test]
 fn rejects_invalid_settings_immediately() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     let error = cluster.write_err(set_settings(&["deploy.strategy=canary"], &[]));
     assert!(error.contains("defines no canary steps"), "{error}");
     cluster.succeed(deploy('a', spec()));
@@ -321,6 +324,7 @@ fn dry_run_lists_setting_overrides() {
 #[test]
 fn settings_round_trip() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     let command = set_settings(
         &["health.path=/up", "health.host=a.example", "deploy.strategy=recreate", "rollback.warm=true"],
         &["rollback.keep"],

@@ -225,6 +225,7 @@ fn refused_contraction_keeps_the_new_release_and_the_old_schema() {
 #[test]
 fn rehearsals_on_one_database_take_turns() {
     let mut cluster = with_current_database();
+    cluster.write(Command::CreateProject { name: "blog".to_owned() });
     let link = cluster.database().database.links.values().next().unwrap().clone();
     let link =
         NewLink { project: "blog".to_owned(), environment: "production".to_owned(), link, replace: false };
