@@ -50,7 +50,6 @@ pub use preview::PreviewSettings;
 pub use problem::{FileError, Problem};
 pub use push::{PathFilter, PushRules};
 pub use schema::json_schema;
-pub use temps_core::names::closest_match;
 pub use view::FileView;
 
 pub const NAME: &str = "temps.toml";

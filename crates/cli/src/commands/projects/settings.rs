@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use temps_core::model::Setting;
-use temps_project::file;
+use temps_core::names::closest_match;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     self, EnvironmentStatus, GetSettingsRequest, GetSettingsResponse, ListVariablesRequest,
@@ -238,7 +238,7 @@ fn find_setting(key: &str) -> Result<Setting, Failure> {
     let failure = Failure::usage(format!("there is no setting \"{}\"", escape(key)));
     let keys = || Setting::ALL.iter().map(|setting| setting.key());
     let suffix_match = keys().find(|candidate| candidate.rsplit('.').next() == Some(key));
-    Err(match suffix_match.or_else(|| file::closest_match(key, keys())) {
+    Err(match suffix_match.or_else(|| closest_match(key, keys())) {
         Some(suggestion) => failure.help(format!("did you mean `{suggestion}`?")),
         None => failure.help(format!("known settings: {}", keys().collect::<Vec<_>>().join(", "))),
     })

@@ -1,9 +1,10 @@
 //! Finds unknown names in `temps.toml`, and commented-out settings that `--provision` can now enable.
 
 use temps_core::derived::{advice_for_unavailable, referenced_names};
+use temps_core::names::closest_match;
 
 use super::Findings;
-use crate::file::{NAME, closest_match};
+use crate::file::NAME;
 use crate::needs::project::Project;
 use crate::needs::{Need, waiting};
 
