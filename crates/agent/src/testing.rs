@@ -40,6 +40,7 @@ pub(crate) fn instance_task(desired: DesiredState, observed: ObservedState) -> I
         scratch_hosts: Default::default(),
         preview: false,
         volumes: BTreeMap::new(),
+        volume_owner: None,
         volume_generation: 0,
         expected_volumes: Default::default(),
         removed_volumes: Default::default(),

@@ -80,13 +80,6 @@ pub fn kept_on(state: &ClusterState, node: NodeId) -> impl Iterator<Item = &Kept
     state.kept_volumes.in_group(KeptGroup::ByNode(node))
 }
 
-/// Whether a task is copying the data of a removed container (`kept`) into one of the environment's volumes.
-#[must_use]
-pub fn is_being_adopted(state: &ClusterState, kept: &KeptVolume) -> bool {
-    let task = kept.data.environment_id.and_then(|id| crate::volumes::task(state, id));
-    task.and_then(|task| task.adoption.as_ref()).is_some_and(|adoption| adoption.kept == kept.id)
-}
-
 /// Returns the unsaved data in an environment's containers, except for paths that `spec` marks as disposable.
 pub(crate) fn unsaved<'a>(
     state: &'a ClusterState,

@@ -9,6 +9,7 @@ pub mod migrations;
 pub mod parameters;
 pub mod patroni;
 mod pools;
+pub mod removed;
 mod rotation;
 pub mod routing;
 pub(crate) mod shared_image;
@@ -86,6 +87,14 @@ pub fn all(state: &ClusterState) -> impl Iterator<Item = DatabaseView<'_>> {
     state.databases.values().map(|database| DatabaseView::new(state, database))
 }
 
+/// Returns another database that is reading the backups of the database `source`.
+pub(crate) fn restore_from(state: &ClusterState, source: crate::model::ProjectId) -> Option<&Database> {
+    state.databases.values().find(|other| {
+        let is_reading = other.pending_origin().is_some() || other.borrowed_volumes().is_some();
+        is_reading && other.id != source && other.origin.as_ref().is_some_and(|origin| origin.id == source)
+    })
+}
+
 /// Returns the database that an environment belongs to.
 #[must_use]
 pub fn owner(state: &ClusterState, environment: EnvironmentId) -> Option<DatabaseView<'_>> {
@@ -126,7 +135,9 @@ impl<'a> DatabaseView<'a> {
 
     #[must_use]
     pub fn environment(self, part: DatabasePart) -> Option<&'a Environment> {
-        self.state.environment(&self.database.name, &part.to_string())
+        // The name of a removed database may belong to another project by now.
+        let environment = self.state.environment(&self.database.name, &part.to_string());
+        environment.filter(|e| e.project == self.database.id)
     }
 
     /// Returns the parts that are not being removed.

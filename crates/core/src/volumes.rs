@@ -1,5 +1,6 @@
 //! What follows from the records of volumes: their rules, who works on a task, and what users are told.
 
+pub mod adoptable;
 pub mod key;
 pub mod prepare;
 

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use temps_core::command::StoreWrite;
 use temps_core::databases::migrations::working_releases;
 use temps_core::databases::routing::copy_ports;
-use temps_core::databases::{DatabaseView, PROTOCOL, spec};
+use temps_core::databases::{DatabaseView, PROTOCOL, removed, spec};
 use temps_core::model::{
     BackupTarget, CopyId, CopyStatus, Database, DatabasePart, FormerRepository, InstanceId, Millis,
     SwitchStage,
@@ -156,7 +156,7 @@ fn creates_data(database: &Database, copy: CopyId) -> bool {
 fn origin(view: DatabaseView<'_>, copy: CopyId) -> Option<Origin> {
     let (state, database) = (view.state, view.database);
     database.pending_origin().filter(|_| creates_data(database, copy)).map(|origin| {
-        let source = state.databases.get(&origin.id).map(|source| DatabaseView::new(state, source));
+        let source = removed::source(state, origin.id);
         let former = source.and_then(|source| source.database.former_repository(origin.former_repository));
         Origin {
             target: origin.target,
@@ -179,11 +179,12 @@ fn least_free_bytes(view: DatabaseView<'_>) -> Option<u64> {
     healthy.filter_map(|copy| Some(view.report(DatabasePart::Copy(*copy))?.disk?.free)).min()
 }
 
-/// Returns the latest time that a restore or a restore test is waiting to find in the archive.
+/// Returns the latest time that a restore, a restore test or a removal is waiting to find in the archive.
 fn marker_after(view: DatabaseView<'_>) -> Millis {
     let origins = view.state.databases.values().filter_map(Database::pending_origin);
     let targets = origins.filter(|origin| origin.id == view.database.id).filter_map(|origin| origin.target);
-    targets.chain(view.store.backups.newest).max().unwrap_or_default()
+    let removal = view.database.removal.map(|removal| removal.requested_at);
+    targets.chain(view.store.backups.newest).chain(removal).max().unwrap_or_default()
 }
 
 fn for_pool(view: DatabaseView<'_>) -> PoolInstructions {
@@ -214,10 +215,13 @@ fn access(database: &Database) -> Access {
 }
 
 pub(crate) fn for_backups(view: DatabaseView<'_>) -> BackupInstructions {
+    // The repository of a removed source is only served. Without a primary, the part writes nothing to it.
+    let origin = view.database.origin.as_ref().filter(|origin| origin.borrowed_volumes.is_some());
+    let source = origin.and_then(|origin| removed::source(view.state, origin.id));
     BackupInstructions {
-        repository: repository(view, None),
+        repository: repository(source.unwrap_or(view), None),
         keep_days: view.database.settings.keep_days,
-        has_primary: view.database.primary().is_some(),
+        has_primary: view.database.primary().is_some() && origin.is_none(),
         request: view.database.backup_request,
         archive: view.store.archive.clone(),
         abandoned: view.database.abandoned_timelines.clone(),

@@ -1,29 +1,22 @@
-//! Adopts a kept volume, which holds the data of a removed container. An adoption moves the environment's
-//! volumes to the node that has the kept volume. One of the volumes is filled with the kept data instead of
-//! its previous content.
+//! Adopts a volume that is not in use. An adoption moves the environment's volumes to the node that has that
+//! volume, and fills one of them with the adopted data instead of its previous content.
 
-use temps_agent::runtime::docker::{ToolOptions, ToolOutput};
-use temps_core::model::{Adoption, Deletion, Snapshot, TaskStage};
+use temps_core::model::{Adoption, Deletion, Snapshot};
+use temps_core::volumes::adoptable::Adoptable;
 
-use crate::restic::{Restic, VOLUMES_DIR};
+use crate::restic::{Access, Restic};
 use crate::stages::Stage;
-use crate::{Result, engine_error};
+use crate::{Result, engine_error, passes};
 
 pub(crate) async fn run_stage(
     stage: Stage<'_>,
     adoption: &Adoption,
     session: &mut Option<Restic>,
 ) -> Result<Vec<Snapshot>> {
-    if stage.task.stage == TaskStage::Loading {
-        // Close the restic session first, because `fill_volume` starts its own helper container, and an
-        // environment can have only one at a time.
-        *session = None;
-        fill_volume(stage, adoption).await?;
-    }
-    // In a local copy of the volume set, mark the volume that receives the kept data as removed. The move
-    // then copies only the other volumes.
+    // In a local copy of the volume set, mark the volume that receives the data as removed. The move then
+    // copies only the other volumes that exist.
     let mut set = stage.set.clone();
-    set.volumes.retain(|volume| volume.name != adoption.name);
+    set.volumes.retain(|volume| volume.name != adoption.name && !volume.is_missing);
     set.deletions.insert((
         stage.task.target,
         Deletion::Volume { name: adoption.name.clone(), generation: set.generation },
@@ -31,37 +24,30 @@ pub(crate) async fn run_stage(
     Stage { set: &set, ..stage }.run(session).await
 }
 
-async fn fill_volume(stage: Stage<'_>, Adoption { kept: id, name }: &Adoption) -> Result {
-    let Stage { node, engine, state, set, task } = stage;
-    let node_name = state.node_name(task.target);
-    let image = engine.images.ensure_tool_image(&engine.restic_image).await.map_err(|error| {
-        format!("{node_name} lacks restic's image: {error}. Load it there, or set `restic_image` under [docker] in server.toml")
-    })?;
-    // Check that the kept volume exists, because the engine would silently create an empty one.
-    let existing_names = engine.runtime.volume_names().await.map_err(engine_error)?;
-    let kept = state.kept_volumes.get(id).filter(|kept| existing_names.contains(&kept.data.engine_name));
-    let kept = kept.ok_or_else(|| format!("{id} is missing on {node_name}"))?;
-    let new_volume = engine.runtime.create_volume(set, task.id, name).await.map_err(engine_error)?;
-    let target = format!("{VOLUMES_DIR}/{name}");
-    let copy_error = |error: std::io::Error| format!("cannot copy {id}: {error}");
-    let empty_dir = tempfile::tempdir_in(&node.data_dir).map_err(copy_error)?;
-    let options = ToolOptions {
-        environment: set.id,
-        image: &image,
-        volumes: [(target.clone(), new_volume)].into(),
-        may_write: true,
-        shared_dir: (empty_dir.path(), "/run/temps"),
+/// Copies the adopted data into its new volume. It passes through the task's repository, so that it keeps
+/// everything that a move keeps, such as holes, hard links and extended attributes.
+pub(crate) async fn fill_volume(
+    stage: &Stage<'_>,
+    Adoption { kept: id, name }: &Adoption,
+    session: &mut Option<Restic>,
+) -> Result<Snapshot> {
+    let runtime = &stage.engine.runtime;
+    // Check that the volume exists, because the engine would silently create an empty one.
+    let engine_name = match Adoptable::find(stage.state, *id) {
+        Some(Adoptable::ContainerData(kept)) => {
+            let existing_names = runtime.volume_names().await.map_err(engine_error)?;
+            Some(kept.data.engine_name.clone()).filter(|name| existing_names.contains(name))
+        }
+        Some(Adoptable::Volume(set, volume)) => {
+            let list = runtime.list_volumes().await.map_err(engine_error)?;
+            list.generation(set, volume.generation).remove(&volume.name)
+        }
+        None => None,
     };
-    let tool = engine.runtime.start_tool(options.clone()).await.map_err(engine_error)?;
-    engine.runtime.copy_to_tool(&options, &kept.data.engine_name, &target).await.map_err(copy_error)?;
-    let sync = vec!["sync".to_owned(), "-f".to_owned(), target];
-    let mut output = ToolOutput::default();
-    tool.run((sync, Vec::new()), &mut output, |_| ()).await.map_err(engine_error)?;
-    match output.code {
-        Some(0) => Ok(()),
-        _ => Err(format!(
-            "cannot write the volume to the disk: {}",
-            String::from_utf8_lossy(&output.errors).trim()
-        )),
-    }
+    let engine_name = engine_name
+        .ok_or_else(|| format!("{id} is missing on {}", stage.state.node_name(stage.task.target)))?;
+    let restic = stage.restic(session, [(name.clone(), engine_name)].into(), Access::Read).await?;
+    restic.open_for_writing().await?;
+    let snapshot = passes::only(restic).await?;
+    stage.load(session, snapshot).await
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use temps_core::command::DataReport;
 use temps_core::container_data::{self, budget};
 use temps_core::model::{ClusterState, EnvironmentId, KeptData, KeptStatus, KeptVolume, Millis};
+use temps_core::volumes::adoptable;
 use tracing::{debug, info};
 
 use crate::housekeeping::{Result, Sizes};
@@ -138,7 +139,7 @@ async fn delete_unwanted(
     let listed = listed(node, &state);
     for record @ KeptData { engine_name: volume, project, environment, preview, .. } in records {
         let reason = match listed.get(volume.as_str()) {
-            Some(kept) if container_data::is_being_adopted(&state, kept) => continue,
+            Some(kept) if adoptable::is_being_adopted(&state, kept.id) => continue,
             Some(kept) if kept.status == KeptStatus::Removed => "a user removed it",
             _ if *preview && !has_environment(&state, record) => "its preview was removed",
             _ if excess.contains(volume.as_str()) => "it has expired, or exceeds the budget",

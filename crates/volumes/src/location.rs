@@ -76,9 +76,9 @@ fn repository_name(set: &VolumeSet) -> String {
 
 /// Returns the task's repository on the node that stores it.
 pub(crate) fn node_dir(data_dir: &Path, set: &VolumeSet, task: &VolumeTask) -> PathBuf {
-    match task.kind {
-        TaskKind::Move => moves_dir(data_dir).join(move_name(set.id, task.id)),
-        TaskKind::Backup | TaskKind::Restore => backups_dir(data_dir, set),
+    match (task.kind, &task.adoption) {
+        (TaskKind::Backup | TaskKind::Restore, None) => backups_dir(data_dir, set),
+        (TaskKind::Move, _) | (_, Some(_)) => moves_dir(data_dir).join(move_name(set.id, task.id)),
     }
 }
 

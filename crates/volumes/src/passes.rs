@@ -51,7 +51,16 @@ pub(crate) async fn first(restic: &Restic) -> Result<Snapshot> {
 }
 
 pub(crate) async fn second(restic: &Restic, first: &Snapshot) -> Result<Snapshot> {
-    match save(restic, &["--parent", &first.id]).await {
+    save_all(restic, &["--parent", &first.id]).await
+}
+
+/// Saves volumes that nothing writes to.
+pub(crate) async fn only(restic: &Restic) -> Result<Snapshot> {
+    save_all(restic, &["--force"]).await
+}
+
+async fn save_all(restic: &Restic, options: &[&str]) -> Result<Snapshot> {
+    match save(restic, options).await {
         (Some(snapshot), Ok(())) => Ok(snapshot),
         (_, result) => Err(missing_snapshot(result)),
     }

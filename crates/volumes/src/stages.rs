@@ -6,10 +6,11 @@ use std::time::Duration;
 use temps_agent::runtime::docker::VolumeUsers;
 use temps_core::model::{ClusterState, Millis, Snapshot, TaskKind, TaskStage, VolumeSet, VolumeTask};
 use temps_core::text;
+use temps_core::volumes::adoptable::Adoptable;
 use temps_core::volumes::prepare;
 
 use crate::restic::{Access, Listed, Restic};
-use crate::{Result, VolumeEngine, VolumeNode, backup, engine_error, passes};
+use crate::{Result, VolumeEngine, VolumeNode, adoption, backup, engine_error, passes};
 
 const MINUTE: Millis = 60_000;
 /// Time limits for the stages of a volume task. A stage that copies data gets extra time: the data's size
@@ -36,6 +37,9 @@ impl Stage<'_> {
     /// `session` keeps restic's container between the passes of a move, which shortens the pause.
     pub(crate) async fn run(&self, session: &mut Option<Restic>) -> Result<Vec<Snapshot>> {
         let bytes = self.set.bytes().max(self.task.snapshot.as_ref().map_or(0, |snapshot| snapshot.bytes));
+        let adopted =
+            self.task.adoption.as_ref().and_then(|adoption| Adoptable::find(self.state, adoption.kept));
+        let bytes = bytes.saturating_add(adopted.map_or(0, Adoptable::bytes));
         let (limit, problem) = match self.task.stage {
             TaskStage::Saving | TaskStage::Loading => {
                 (MAX_COPYING + bytes / SLOWEST_BYTES_PER_MS, "the volumes were not copied")
@@ -57,6 +61,14 @@ impl Stage<'_> {
     }
 
     async fn work(&self, session: &mut Option<Restic>) -> Result<Vec<Snapshot>> {
+        if let Some(adoption) = self.task.adoption.as_ref().filter(|_| self.task.stage == TaskStage::Loading)
+        {
+            let filled = Box::pin(adoption::fill_volume(self, adoption, session)).await?;
+            // The other volumes are lost, so there is nothing else to load.
+            if self.task.kind == TaskKind::Restore {
+                return Ok(vec![filled]);
+            }
+        }
         let snapshot = match self.task.stage {
             TaskStage::Saving if self.task.kind == TaskKind::Backup => {
                 return Box::pin(backup::run(self)).await;
@@ -123,7 +135,7 @@ impl Stage<'_> {
         }
     }
 
-    async fn load(&self, session: &mut Option<Restic>, snapshot: Snapshot) -> Result<Snapshot> {
+    pub(crate) async fn load(&self, session: &mut Option<Restic>, snapshot: Snapshot) -> Result<Snapshot> {
         if snapshot.volumes.is_empty() {
             return Ok(snapshot);
         }
@@ -174,7 +186,7 @@ impl Stage<'_> {
         self.node.wait_for(find_reason).await
     }
 
-    async fn restic<'a>(
+    pub(crate) async fn restic<'a>(
         &self,
         session: &'a mut Option<Restic>,
         volumes: BTreeMap<String, String>,

@@ -25,6 +25,7 @@ pub(crate) fn web_task(instance: Instance, artifact: Artifact, command: &str) ->
         },
         run_once: false,
         volumes: BTreeMap::new(),
+        volume_owner: None,
         volume_generation: 0,
         expected_volumes: Default::default(),
         removed_volumes: Default::default(),

@@ -8,8 +8,8 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use temps_wire::proto::{
     CreateDatabaseRequest, Database, DatabaseActivity, DatabaseBackups, DatabaseCopyRequest, DatabaseLink,
-    DatabaseName, DatabaseOptions, LinkDatabaseRequest, ListDatabasesRequest, RotateDatabaseRequest,
-    UnlinkDatabaseRequest, UpdateDatabaseRequest,
+    DatabaseName, DatabaseOptions, LinkDatabaseRequest, ListDatabasesRequest, ListDatabasesResponse,
+    RemovedDatabase, RotateDatabaseRequest, UnlinkDatabaseRequest, UpdateDatabaseRequest,
 };
 use temps_wire::states::{CopyRole, DatabaseState};
 use temps_wire::wording::databases as wording;
@@ -30,6 +30,7 @@ const LIST_PATH: &str = "/databases";
 struct ListPage {
     layout: Layout,
     databases: Vec<Database>,
+    removed: Vec<RemovedDatabase>,
 }
 
 #[derive(Template)]
@@ -44,11 +45,9 @@ struct DatabasePage {
 }
 
 pub(super) async fn list_page(session: Session) -> PageResult {
-    let databases =
-        Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {})
-            .await?
-            .databases;
-    render(&ListPage { layout: Layout::new(&session, LIST_PATH).await, databases })
+    let ListDatabasesResponse { databases, removed } =
+        Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {}).await?;
+    render(&ListPage { layout: Layout::new(&session, LIST_PATH).await, databases, removed })
 }
 
 pub(super) async fn database_page(

@@ -94,8 +94,10 @@ pub(super) async fn handle_action(
                 .no_change
         }
         "adopt" => {
-            let request =
-                AdoptVolumeRequest { project, volume: volume?, name: fields.get("name").to_owned() };
+            let name = fields.get("name").to_owned();
+            // Only the form for the volume of a removed environment hands data to this page's environment.
+            let environment = if fields.is_set("inherit") { environment } else { String::new() };
+            let request = AdoptVolumeRequest { project, volume: volume?, name, environment };
             Operations::adopt_volume(&context, caller, request).await.map(|_| false)?
         }
         "remove" => {

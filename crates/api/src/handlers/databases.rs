@@ -3,6 +3,7 @@
 mod access;
 pub(crate) mod activity;
 pub(super) mod relay;
+mod removed;
 mod view;
 
 use bytes::Bytes;
@@ -52,7 +53,7 @@ pub(crate) async fn list(
     let mut databases: Vec<_> =
         visible.map(|view| view::to_proto(view, &caller, context.ledger.now(), &problems)).collect();
     databases.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(ListDatabasesResponse { databases })
+    Ok(ListDatabasesResponse { databases, removed: removed::list(&state, &caller) })
 }
 
 pub(crate) async fn get(
@@ -75,7 +76,7 @@ pub(crate) async fn create(
         options,
         link,
         replace,
-        restore_from,
+        mut restore_from,
         restore_to_ms,
         engine,
         cache,
@@ -83,7 +84,7 @@ pub(crate) async fn create(
     } = request;
     limits::check_text_length("the database to restore", &restore_from)?;
     if !restore_from.is_empty() {
-        context.authorize(&caller, Role::Deployer, Scope::Project(&restore_from), "restoring a database")?;
+        restore_from = removed::resolve_source(context, &caller, restore_from).await?;
     } else if restore_to_ms.is_some() {
         return Err(Status::invalid_argument("`restore_to_ms` needs `restore_from`"));
     }
@@ -261,7 +262,9 @@ fn find<'a>(state: &'a ClusterState, name: &str) -> ApiResult<DatabaseView<'a>> 
 /// reports the missing database later, when it applies the command.
 async fn engine_of(context: &ApiContext, name: &str) -> ApiResult<DatabaseEngine> {
     let state = context.read_fresh().await?;
-    Ok(databases::find(&state, name).map(|view| view.database.settings.engine).unwrap_or_default())
+    let view =
+        databases::find(&state, name).or_else(|| Some(databases::removed::find(&state, name)?.view(&state)));
+    Ok(view.map(|view| view.database.settings.engine).unwrap_or_default())
 }
 
 async fn find_copy(

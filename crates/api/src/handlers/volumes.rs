@@ -243,10 +243,10 @@ fn finished_task_view(state: &ClusterState, task: &FinishedTask) -> proto::Volum
     }
 }
 
-/// Returns a `VolumeTask` with only its kind and backup fields set. A task that moves volumes shows no
+/// Returns a `VolumeTask` with only its kind and backup fields set. A move or an adoption shows no
 /// backup, because its snapshot is temporary.
 fn kind_view(kind: TaskKind, adoption: Option<&Adoption>, snapshot: Option<&Snapshot>) -> proto::VolumeTask {
-    let backup = snapshot.filter(|_| kind != TaskKind::Move);
+    let backup = snapshot.filter(|_| kind != TaskKind::Move && adoption.is_none());
     proto::VolumeTask {
         kind: adoption.map_or(TaskType::from(kind), |_| TaskType::Adoption).into(),
         backup: backup.map(|snapshot| snapshot.id.clone()).unwrap_or_default(),

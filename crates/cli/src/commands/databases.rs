@@ -6,6 +6,7 @@ mod args;
 mod connect;
 mod dumps;
 mod import;
+mod removal;
 mod view;
 mod wait;
 
@@ -16,7 +17,7 @@ use temps_core::version::{DATABASES_FORMAT, FORMAT_0_16};
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     CreateDatabaseRequest, Database, DatabaseCopyRequest, DatabaseName, DatabaseOptions, DatabaseUrlRequest,
-    LinkDatabaseRequest, ListDatabasesRequest, ListProjectsRequest, RotateDatabaseRequest,
+    LinkDatabaseRequest, ListDatabasesResponse, ListProjectsRequest, RotateDatabaseRequest,
     UnlinkDatabaseRequest, UpdateDatabaseRequest,
 };
 use temps_wire::wording::databases as wording;
@@ -36,9 +37,13 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
     let client = console.client()?;
     match command {
         DatabasesCommand::List => {
-            let databases = client.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases;
-            let value = json!({ "databases": databases.iter().map(view::to_json).collect::<Vec<_>>() });
-            console.print_result(&value, &view::table(&databases))
+            let ListDatabasesResponse { databases, removed } = removal::list(&client).await?;
+            let value = json!({
+                "databases": databases.iter().map(view::to_json).collect::<Vec<_>>(),
+                "removed": removed.iter().map(removal::to_json).collect::<Vec<_>>(),
+            });
+            let removed = removal::section(&removed, &console.screen.options.zone);
+            console.print_result(&value, &(view::table(&databases) + &removed))
         }
         DatabasesCommand::Show { database } => activity::show(console, database).await,
         DatabasesCommand::Create { database, engine, cache, link, options, wait } => {
@@ -144,21 +149,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             let changed = client.send(&request, Api::promote_database).await?;
             follow(console, &request.database, changed, Goal::HasPrimary, wait).await
         }
-        DatabasesCommand::Rm { database, consent } => {
-            let name = escape(&fetch(&client, &database).await?.name);
-            import::warn_of_slot(console, &database).await;
-            let mode = console.settings.confirm_mode(consent);
-            console.screen.confirm_by_name(
-                &format!("Remove {name}? Temps cannot restore it afterwards."),
-                &name,
-                mode,
-            )?;
-            client.send(&DatabaseName { database }, Api::remove_database).await?;
-            let text = format!(
-                "Removed {name}. Its volumes are kept until you delete them; see  temps volumes list -p {name}"
-            );
-            console.print_result(&json!({ "removed": name }), &text)
-        }
+        DatabasesCommand::Rm { database, consent } => removal::run(console, database, consent).await,
     }
 }
 

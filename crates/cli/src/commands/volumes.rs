@@ -1,5 +1,6 @@
 //! `temps volumes`: lists, backs up, restores, moves, adopts and removes volumes.
 
+mod adopt;
 mod kept;
 mod key;
 mod task;
@@ -13,7 +14,7 @@ use temps_core::version::VOLUMES_FORMAT;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     EnvironmentVolumes, ListVolumesRequest, ListVolumesResponse, MoveVolumesRequest, RemoveVolumeRequest,
-    RestoreVolumesRequest, VolumesRequest,
+    RestoreVolumesRequest, Volume, VolumesRequest,
 };
 use temps_wire::states::{KeptState, VolumeState};
 
@@ -54,9 +55,12 @@ pub enum VolumesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Restart an application with the data that a removed container left behind. The application's current
-    /// volumes are not deleted
-    Adopt(kept::AdoptArgs),
+    /// Restart an application with the data of a replaced or unused volume, a removed project or a removed
+    /// container. The application's current volumes are not deleted
+    #[command(
+        after_help = "Examples:\n  temps volumes adopt v1\n  temps volumes adopt v1 --into shop/production"
+    )]
+    Adopt(adopt::AdoptArgs),
     /// Cancel the running backup, restore or move
     Cancel(Target),
     /// Permanently delete volumes that are not in use
@@ -141,7 +145,7 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
             let started = client.send(&request, Api::move_volumes).await?;
             return task::follow(console, &set, started.task, task.detach).await;
         }
-        VolumesCommand::Adopt(args) => return kept::adopt(console, args).await,
+        VolumesCommand::Adopt(args) => return adopt::run(console, args).await,
         VolumesCommand::Cancel(target) => {
             let set = fetch_target(console, &target).await?;
             let no_change = client.send(&request_for(&set), Api::cancel_volume_task).await?.no_change;
@@ -215,7 +219,7 @@ async fn restore(
             .map_or_else(|| "the newest backup".to_owned(), |id| format!("backup {}", escape(id))),
     };
     let question = format!(
-        "Restart {} with {source}? It loses what was written since, which stays only in the current volumes.",
+        "Restart {} with {source}? It loses what was written since, which stays in the replaced volumes for `temps volumes adopt`.",
         view::subject(&set)
     );
     let mode = console.settings.confirm_mode(consent);
@@ -254,12 +258,7 @@ async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Res
             );
         }
         requests.push(RemoveVolumeRequest { project: set.project.clone(), volume: *id });
-        descriptions.push(format!(
-            "v{id} ({} of {} on {})",
-            escape(&volume.name),
-            view::subject(set),
-            escape(&volume.node)
-        ));
+        descriptions.push(describe(set, volume));
     }
     let mode = console.settings.confirm_mode(consent);
     console.screen.confirm(&format!("Permanently delete {}?", descriptions.join(", ")), mode)?;
@@ -275,6 +274,10 @@ async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Res
         )?;
     }
     Ok(())
+}
+
+fn describe(set: &EnvironmentVolumes, Volume { id, name, node, .. }: &Volume) -> String {
+    format!("v{id} ({} of {} on {})", escape(name), view::subject(set), escape(node))
 }
 
 fn request_for(set: &EnvironmentVolumes) -> VolumesRequest {

@@ -6,18 +6,18 @@ mod guard;
 mod links;
 mod logins;
 mod recovery;
+mod removal;
 mod steps;
 mod store;
 mod valkey;
 
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged};
-use crate::command::{DatabaseRequest, Lifecycle, Rejection};
+use crate::command::{DatabaseRequest, Rejection};
 use crate::databases::{self, DatabaseView, patroni};
 use crate::model::{
     CopyId, CopyStatus, Database, DatabaseEvent, DatabaseSettings, DatabaseStore, EventKind, ProjectId,
     Rotation, RotationStage,
 };
-use crate::nodes::drain::display_name;
 
 fn conflict(reason: impl Into<String>) -> Rejection {
     Rejection::Conflict { reason: reason.into() }
@@ -59,7 +59,10 @@ impl ApplyContext<'_> {
                 id?,
                 Rotation { stage: RotationStage::Preparing, is_immediate: *is_immediate },
             ),
-            DatabaseRequest::Remove => self.remove_database(id?),
+            DatabaseRequest::Remove => match databases::removed::find(self.state, name) {
+                Some(removed) => self.forget_removed_database(removed.database.id),
+                None => self.remove_database(id?),
+            },
         }
     }
 
@@ -158,32 +161,8 @@ impl ApplyContext<'_> {
         done()
     }
 
-    fn remove_database(&mut self, id: ProjectId) -> ApplyResult {
-        let database = self.database(id);
-        let name = database.name.clone();
-        let users: Vec<_> = database
-            .links
-            .keys()
-            .map(|id| display_name(self.state, self.state.environments.get(id)))
-            .collect();
-        if !users.is_empty() {
-            return Err(conflict(format!(
-                "{name} is linked to {}; use `temps databases unlink` first",
-                users.join(", ")
-            )));
-        }
-        self.check_no_restore_from(id)?;
-        self.apply_lifecycle(&Lifecycle::Remove { project: name, environment: None })?;
-        self.database_mut(id).is_removed = true;
-        done()
-    }
-
     fn check_no_restore_from(&self, id: ProjectId) -> Result<(), Rejection> {
-        let restore = self
-            .state
-            .databases
-            .values()
-            .find(|other| other.id != id && other.pending_origin().is_some_and(|origin| origin.id == id));
+        let restore = databases::restore_from(self.state, id);
         restore.map_or(Ok(()), |Database { name, .. }| {
             Err(conflict(format!(
                 "{name} is being restored from this database's backups; wait for it, or remove it"

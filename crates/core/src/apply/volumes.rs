@@ -1,5 +1,6 @@
 //! Keeps the records of volumes: creates them, records what nodes find, and deletes volumes on request.
 
+mod adoption;
 mod kept;
 mod key;
 mod tasks;
@@ -9,9 +10,11 @@ use std::collections::BTreeMap;
 use super::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::{Rejection, VolumeCommand};
 use crate::model::{
-    BackupPlace, Deletion, EnvironmentId, EventKind, Index, NodeId, TaskFailure, Volume, VolumeId, VolumeSet,
+    BackupPlace, Deletion, EnvironmentId, EventKind, Index, KeptStatus, NodeId, TaskFailure, Volume,
+    VolumeId, VolumeSet,
 };
 use crate::volumes;
+use crate::volumes::adoptable::{self, Adoptable};
 
 impl ApplyContext<'_> {
     pub(super) fn apply_volumes(&mut self, command: &VolumeCommand) -> ApplyResult {
@@ -24,8 +27,8 @@ impl ApplyContext<'_> {
                 let id = self.require_volumes(project, environment)?;
                 self.cancel_task(id)
             }
-            VolumeCommand::Adopt { project, volume, name } => {
-                self.adopt_kept(project, *volume, name.as_ref())
+            VolumeCommand::Adopt { project, environment, volume, name } => {
+                self.adopt_volume((project, environment.as_deref()), *volume, name.as_ref())
             }
             VolumeCommand::Report { node, report } => self.record_data(*node, report),
             VolumeCommand::Remove { project, volume } => self.remove_volume(project, *volume),
@@ -136,16 +139,21 @@ impl ApplyContext<'_> {
     }
 
     fn remove_volume(&mut self, project: &str, id: VolumeId) -> ApplyResult {
-        if self.state.kept_volumes.get(&id).is_some_and(|kept| kept.data.project == project) {
-            return self.remove_kept(project, id);
+        let found = Adoptable::find(self.state, id).filter(|found| found.project() == project);
+        let found = found.ok_or_else(|| not_found(format!("volume {id} in project {project:?}")))?;
+        if adoptable::is_being_adopted(self.state, id) {
+            let reason = format!("{id} is being adopted; wait for that, or use `temps volumes cancel`");
+            return Err(Rejection::Conflict { reason });
         }
-        let (set, volume) = self
-            .state
-            .volumes
-            .values()
-            .filter(|set| set.project == project)
-            .find_map(|set| Some((set, set.volumes.iter().find(|volume| volume.id == id)?.clone())))
-            .ok_or_else(|| not_found(format!("volume {id} in project {project:?}")))?;
+        let Adoptable::Volume(set, volume) = found else {
+            self.set_kept_status(id, KeptStatus::Removed);
+            return done();
+        };
+        let volume = volume.clone();
+        if let Some(reader) = self.state.databases.values().find(|d| d.borrowed_volumes() == Some(set.id)) {
+            let reason = format!("{} is being restored from {id}; wait for it, or remove it", reader.name);
+            return Err(Rejection::Conflict { reason });
+        }
         if volumes::is_in_use(self.state, set, &volume) {
             let reason = format!(
                 "the application uses {id} ({}); remove it from [volumes] and deploy first",

@@ -139,6 +139,10 @@ pub enum DatabaseStep {
     MoveBackups,
     /// Undoes `MoveBackups`, because the destination did not get a restorable backup.
     ReturnBackups,
+    /// Stops a database that a user has removed.
+    FinishRemoval,
+    /// Drops the record of a removed database, and deletes its backups in the cluster.
+    Forget,
 }
 
 impl DatabaseRequest {

@@ -60,11 +60,13 @@ pub enum VolumeCommand {
         node: NodeId,
         deletion: Deletion,
     },
-    /// A user's request to copy the data of a removed container (the kept volume `volume`) into the
-    /// application's volume `name`. Without a name, the data goes to the volume that is mounted at the data's
-    /// original path.
+    /// A user's request to copy the data of `volume`, which is not in use, into the application's volume
+    /// `name`. Without a name, the data goes to the volume that has its original name or path.
     Adopt {
         project: String,
+        /// The environment that gets the data. `None` for the one that wrote it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        environment: Option<String>,
         volume: VolumeId,
         name: Option<String>,
     },

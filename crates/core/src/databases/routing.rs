@@ -154,7 +154,10 @@ pub(crate) fn host_names(state: &ClusterState, environment: &Environment) -> Vec
         DatabasePart::Backups | DatabasePart::Pool(_) | DatabasePart::AlternatePool(_) => {}
     }
     let origin = database.pending_origin().filter(|_| part == DatabasePart::Copy(CopyId::FIRST));
-    let origin = origin.and_then(|origin| state.databases.get(&origin.id));
+    let origin = origin.and_then(|origin| match origin.borrowed_volumes {
+        Some(_) => Some(database),
+        None => state.databases.get(&origin.id),
+    });
     origin
         .map(|origin| host_name(environment.id, ORIGIN_HOST, origin, repository()))
         .into_iter()

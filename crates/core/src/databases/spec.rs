@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::routing::{BACKUP_PORT, POOL_PORT, peer_ports};
 use super::{DatabaseView, PROGRAM, parameters};
 use crate::model::{
-    Artifact, BackupRules, BuildOptions, DatabaseEngine, DatabasePart, DatabaseSettings, Index, Order,
-    ProcessSpec, Redacted, Release, Source, Spec,
+    Artifact, BackupRules, BuildOptions, Database, DatabaseEngine, DatabasePart, DatabaseSettings, Index,
+    Order, ProcessSpec, Redacted, Release, Source, Spec,
 };
 
 /// The supported PostgreSQL extensions that only a superuser can create. Each is paired with the suffix of
@@ -83,12 +83,14 @@ pub(crate) fn built_extensions(image: &Release) -> BTreeSet<String> {
     image.spec.variables.keys().cloned().collect()
 }
 
-pub(crate) fn part_spec(settings: &DatabaseSettings, part: DatabasePart, image: &Release) -> Spec {
+pub(crate) fn part_spec(database: &Database, part: DatabasePart, image: &Release) -> Spec {
+    let settings = &database.settings;
     let (name, port, volume) = match part {
         DatabasePart::Copy(_) => (settings.engine.name(), peer_ports(settings.engine)[0], Some("data")),
         DatabasePart::Pool(_) | DatabasePart::AlternatePool(_) => ("pool", POOL_PORT, None),
         DatabasePart::Backups => {
-            ("backups", BACKUP_PORT, settings.destination.is_none().then_some("backups"))
+            let has_volume = settings.destination.is_none() || database.borrowed_volumes().is_some();
+            ("backups", BACKUP_PORT, has_volume.then_some("backups"))
         }
     };
     let is_copy = matches!(part, DatabasePart::Copy(_));
@@ -177,8 +179,7 @@ impl<'a> DatabaseView<'a> {
     pub fn is_outdated(self, part: DatabasePart) -> bool {
         let release = self.environment(part).and_then(|e| self.state.release(e.current));
         release.zip(self.image()).is_some_and(|(release, image)| {
-            release.artifact != image.artifact
-                || *release.spec != part_spec(&self.database.settings, part, image)
+            release.artifact != image.artifact || *release.spec != part_spec(self.database, part, image)
         })
     }
 }

@@ -331,6 +331,9 @@ pub struct ClusterState {
     /// The frequently changing state of each database, such as the reports from its containers.
     #[serde(default, skip_serializing_if = "Records::is_empty")]
     pub database_stores: Records<DatabaseStore>,
+    /// The removed databases whose backups can still be restored.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed_databases: BTreeMap<ProjectId, Arc<super::RemovedDatabase>>,
     /// Normalised domains added manually to environments. Does not include domains declared in `temps.toml`.
     #[serde(default)]
     pub domains: Arc<BTreeMap<String, EnvironmentId>>,

@@ -42,6 +42,7 @@ pub use databases::engine::{DatabaseEngine, DatabasePlatform};
 pub use databases::migration::{
     CommandBaseline, MigrationChecks, MigrationOutcome, MigrationReport, MigrationStage, RehearsalAttempt,
 };
+pub use databases::removed::{DatabaseRemoval, RemovedDatabase};
 pub use databases::store::{
     BackupMove, DatabaseStore, DiskSpace, OomKill, PartReport, ReplicationReport, RepositoryStatus,
     Shortages, StoredKey, WalArchiveStatus,

@@ -110,6 +110,14 @@ pub struct ArtifactTask {
     pub is_archive: bool,
 }
 
+/// A removed environment whose volumes an instance mounts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeOwner {
+    pub id: crate::model::EnvironmentId,
+    pub project: String,
+    pub environment: String,
+}
+
 /// One instance to run, drain or stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceTask {
@@ -125,6 +133,8 @@ pub struct InstanceTask {
     pub run_once: bool,
     /// Mount paths by volume name.
     pub volumes: BTreeMap<String, String>,
+    /// The environment that the volumes belong to, if that is not the instance's own.
+    pub volume_owner: Option<VolumeOwner>,
     /// The generation of the volumes.
     pub volume_generation: Index,
     /// The volumes that must already exist. The others are created.
@@ -305,7 +315,10 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         None => instance_spec(release, instance)?,
     };
     let project = state.projects.get(&environment.project)?;
-    let volume_set = state.volumes.get(&environment.id);
+    let borrowed_volumes = databases::part_of(state, environment.id)
+        .filter(|(_, part)| *part == crate::model::DatabasePart::Backups)
+        .and_then(|(view, _)| state.volumes.get(&view.database.borrowed_volumes()?));
+    let volume_set = borrowed_volumes.or(state.volumes.get(&environment.id));
     let health = &release.spec.health;
     let host = instance.health_host.as_deref().map_or_else(
         || crate::routing::routes::health_host(state, project, environment, &release.spec),
@@ -333,6 +346,11 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
             Some(_) => ["/".to_owned()].into(),
             None => release.spec.disposable.clone(),
         },
+        volume_owner: borrowed_volumes.map(|set| VolumeOwner {
+            id: set.id,
+            project: set.project.clone(),
+            environment: set.environment.clone(),
+        }),
         volume_generation: volume_set.map_or(0, |set| set.generation),
         expected_volumes: volume_set
             .iter()

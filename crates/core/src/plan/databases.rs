@@ -8,8 +8,8 @@ use super::Plan;
 use crate::command::{Action, DatabaseStep};
 use crate::databases::{self, DatabaseView};
 use crate::model::{
-    ClusterState, CopyId, CopyStatus, DatabasePart, DatabaseProblem, EnvironmentStatus, Millis, NodeStatus,
-    OpenProblem,
+    ClusterState, CopyId, CopyStatus, DatabasePart, DatabaseProblem, EnvironmentId, EnvironmentStatus,
+    Millis, NodeStatus, OpenProblem,
 };
 use crate::volumes::is_evacuated;
 
@@ -23,7 +23,15 @@ const MISSING_BACKUPS_TIMEOUT: Millis = 60 * 60_000;
 const REPORT_DELAY: Millis = 30_000;
 
 pub(super) fn plan_databases(state: &ClusterState, now: Millis, plan: &mut Plan) {
-    for view in databases::all(state).filter(|view| !view.database.is_removed) {
+    for removed in databases::removed::all(state) {
+        let database = removed.database.id;
+        if !removed.is_obsolete(state, now) {
+            plan.schedule_wakeup(removed.expires_at);
+        } else if databases::restore_from(state, database).is_none() {
+            plan.actions.push(Action::Database { database, step: DatabaseStep::Forget });
+        }
+    }
+    for view in databases::all(state) {
         let subject = || format!("the database {}", view.database.name);
         plan.add_part(subject, |plan| {
             let step = next_step(view, now);
@@ -36,6 +44,16 @@ pub(super) fn plan_databases(state: &ClusterState, now: Millis, plan: &mut Plan)
 }
 
 fn next_step(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
+    if view.database.is_removed {
+        let image = view.state.environments.get(&view.database.image);
+        let has_begun = image.is_none_or(|e| matches!(e.status, EnvironmentStatus::Removing { .. }));
+        return (!has_begun && !view.awaits_last_backup(now)).then_some(DatabaseStep::FinishRemoval);
+    }
+    // A restore cannot begin before the backups of its removed source are served.
+    let is_borrowing = view.database.borrowed_volumes().is_some() && view.database.copies.is_empty();
+    if is_borrowing && view.report(DatabasePart::Backups).is_none() {
+        return plan_backups(view, now);
+    }
     end_session(view)
         .or_else(|| pools::plan(view))
         .or_else(|| view.can_advance_rotation().then_some(DatabaseStep::AdvanceRotation))
@@ -159,6 +177,9 @@ fn plan_backups(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
     if database.settings.is_cache {
         return None;
     }
+    if let Some(volumes) = database.borrowed_volumes() {
+        return plan_borrowed_backups(view, volumes);
+    }
     if view.due_destination().is_some() {
         return Some(DatabaseStep::MoveBackups);
     }
@@ -186,6 +207,18 @@ fn plan_backups(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
         return Some(DatabaseStep::Remove(part));
     }
     view.is_outdated(part).then(|| run(part))
+}
+
+/// Runs the part `backups` on the node that has the backups of a removed source, until they are restored.
+fn plan_borrowed_backups(view: DatabaseView<'_>, volumes: EnvironmentId) -> Option<DatabaseStep> {
+    let part = DatabasePart::Backups;
+    let Some(environment) = view.environment(part) else {
+        view.image()?;
+        let node = view.state.volumes.get(&volumes)?.current().next()?.node;
+        return view.state.nodes.contains_key(&node).then_some(DatabaseStep::Run { part, node: Some(node) });
+    };
+    let is_removing = matches!(environment.status, EnvironmentStatus::Removing { .. });
+    (view.database.pending_origin().is_none() && !is_removing).then_some(DatabaseStep::Remove(part))
 }
 
 fn update_problems(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {

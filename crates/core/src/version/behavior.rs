@@ -370,5 +370,11 @@ questions! {
         counts_engine_copies,
         /// Nodes report that an instance failed for lack of disk space, and such an instance is placed elsewhere.
         reports_exits_without_space,
+        /// Any volume that is not in use can be adopted, also while the application's own volumes are lost.
+        adopts_old_volumes,
+        /// A removal first saves a database's last writes, and the database stays restorable for its retention period.
+        keeps_removed_databases,
+        /// The removal of a secret can be withdrawn while the live release has its value.
+        withdraws_removed_secrets,
     }
 }

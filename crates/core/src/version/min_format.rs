@@ -37,6 +37,9 @@ fn for_contents(command: &Command) -> u16 {
         | Command::Certify(AcmeUpdate::Failed { earliest_retry_at: Some(_), .. })
         | Command::Backups(BackupCommand::AddDestination { is_write_only: true, .. })
         | Command::Rollback { secrets: Some(_), .. } => super::FORMAT_0_17,
+        Command::Volumes(crate::command::VolumeCommand::Adopt { environment: Some(_), .. }) => {
+            super::FORMAT_0_18
+        }
         Command::SetSecrets(change) if !change.withdraw.is_empty() => super::FORMAT_0_17,
         Command::Deploy { source, spec, upload_time, .. } => newest_feature(source, spec)
             .format
@@ -147,6 +150,7 @@ fn for_action(action: &Action) -> u16 {
                 problems.iter().map(|open| open.problem.log_format()).fold(DATABASES_FORMAT, u16::max)
             }
             DatabaseStep::RetirePool(_) | DatabaseStep::AdvanceRotation => FORMAT_0_16,
+            DatabaseStep::FinishRemoval | DatabaseStep::Forget => super::FORMAT_0_18,
             DatabaseStep::MoveBackups | DatabaseStep::ReturnBackups => super::FORMAT_0_18,
         },
         Action::Sleep { .. } | Action::Expire { .. } => PREVIEWS_FORMAT,

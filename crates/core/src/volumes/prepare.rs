@@ -2,14 +2,16 @@
 
 use std::cmp::Reverse;
 
+use super::adoptable::Adoptable;
 use super::{is_available, is_evacuated, is_in_use, is_up, node_of, place_name, rules};
 use crate::command::TaskRequest;
 use crate::model::{
-    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, KeptVolume, Node, NodeId, Snapshot,
-    TaskStage, Volume, VolumeSet,
+    BackupPlace, ClusterState, EnvironmentStatus, InstanceGroup, Node, NodeId, Snapshot, TaskKind, TaskStage,
+    Volume, VolumeSet,
 };
 use crate::nodes::eligibility::{Purpose, Requirements};
 use crate::nodes::{capacity, outage};
+use crate::version::LogFormat;
 use crate::{recovery, text};
 
 /// Free space that a task leaves on a node, in bytes.
@@ -66,29 +68,36 @@ pub fn prepare(state: &ClusterState, set: &VolumeSet, request: &TaskRequest) -> 
     }
 }
 
-/// Prepares a task that gives an environment the data saved from a removed container (`kept`). The task moves
-/// the environment's volumes to the node that stores that data. The volumes may already be on that node.
+/// Prepares a task that gives an environment the data of `adopted`. The task moves the environment's volumes
+/// to the node that stores that data, where they may be already. If their own node is lost, the task is a
+/// restore instead, after which the environment's other volumes are missing.
 pub(crate) fn prepare_adoption(
     state: &ClusterState,
     set: &VolumeSet,
-    kept: &KeptVolume,
-) -> Result<PreparedTask, String> {
-    source(state, set)?;
-    let bytes = set.bytes().saturating_mul(2).saturating_add(kept.data.bytes.unwrap_or(0));
-    if let Some(node) = state.nodes.get(&kept.node)
-        && let Some(reason) = unsuitability(state, set, node, bytes)
-    {
+    adopted: Adoptable<'_>,
+    format: LogFormat,
+) -> Result<(TaskKind, PreparedTask), String> {
+    if !format.adopts_old_volumes() {
+        source(state, set)?;
+    }
+    let (kind, stage, moved_bytes) = match node_of(state, set).filter(|node| is_up(state, *node)) {
+        Some(_) => (TaskKind::Move, TaskStage::Saving, set.bytes()),
+        None => (TaskKind::Restore, TaskStage::Loading, 0),
+    };
+    // The target holds the data twice until the task ends.
+    let copies = if format.adopts_old_volumes() { 2 } else { 1 };
+    let bytes = moved_bytes.saturating_mul(2).saturating_add(adopted.bytes().saturating_mul(copies));
+    let (id, target) = (adopted.id(), adopted.node());
+    let Some(node) = state.nodes.get(&target) else {
+        return Err(format!("{id} was lost with its node; `temps volumes list` shows the other volumes"));
+    };
+    if let Some(reason) = unsuitability(state, set, node, bytes) {
         return Err(format!(
-            "the application must move to the node that has {}, but {} {reason}; resolve that, and try again",
-            kept.id, node.name
+            "the application must move to the node that has {id}, but {} {reason}; resolve that, and try again",
+            node.name
         ));
     }
-    Ok(PreparedTask {
-        stage: TaskStage::Saving,
-        target: kept.node,
-        place: BackupPlace::Node(kept.node),
-        snapshot: None,
-    })
+    Ok((kind, PreparedTask { stage, target, place: BackupPlace::Node(target), snapshot: None }))
 }
 
 /// Returns the node from which the volumes can be read.

@@ -161,3 +161,17 @@ pub fn setting_changes(
 pub fn memory(bytes: &Option<u64>) -> String {
     format!("{}M", bytes.unwrap_or_default() >> 20)
 }
+
+/// Says whether a database can be restored after its removal. The sentence has no full stop.
+#[must_use]
+pub fn removal_effect(database: &Database) -> String {
+    let days = database.options.as_ref().and_then(|options| options.keep_days).unwrap_or_default();
+    match database.backups.as_ref().filter(|backups| backups.outlive_removal) {
+        Some(backups) if backups.restorable_until_ms.is_some() => {
+            let unit = if days == 1 { "day" } else { "days" };
+            format!("An admin of the cluster can restore it from its backups for {days} {unit}")
+        }
+        Some(_) => "It has no backup yet, so Temps may be unable to restore it".to_owned(),
+        None => "Temps cannot restore it afterwards".to_owned(),
+    }
+}

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use bollard::models::{Mount, MountType, MountVolumeOptions, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{ListVolumesOptionsBuilder, RemoveVolumeOptions};
 use temps_core::model::{ClusterState, EnvironmentId, Index, VolumeSet};
-use temps_core::nodes::assignment::InstanceTask;
+use temps_core::nodes::assignment::{InstanceTask, VolumeOwner};
 use tokio::sync::OwnedRwLockReadGuard;
 
 use self::legacy::VolumeClaims;
@@ -145,7 +145,7 @@ impl Volumes {
     /// Creates one of a job's volumes if needed, and returns its name in the engine.
     async fn ensure(&self, job: &InstanceJob, volume: &str) -> Result<String, EngineError> {
         let task = &job.task;
-        let tenant = Tenant::of_task(task);
+        let tenant = task.volume_owner.as_ref().map_or_else(|| Tenant::of_task(task), Tenant::of_owner);
         let name = tenant.volume_name(&self.owner, volume, task.volume_generation);
         if let Some(existing_volume) = self.inspect(&name).await? {
             if is_labelled(&existing_volume) && !tenant.matches_labels(&existing_volume) {
@@ -237,6 +237,10 @@ impl<'a> Tenant<'a> {
             environment: &task.environment,
             preview: task.preview,
         }
+    }
+
+    fn of_owner(VolumeOwner { id, project, environment }: &'a VolumeOwner) -> Self {
+        Self { id: *id, project, environment, preview: false }
     }
 
     fn of_set(set: &'a VolumeSet) -> Self {

@@ -50,7 +50,8 @@ pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis, all
 fn summarize(view: DatabaseView<'_>, now: Millis) -> (DatabaseState, String) {
     let database = view.database;
     if database.is_removed {
-        return (DatabaseState::Removing, String::new());
+        let detail = if view.awaits_last_backup(now) { "saving the last writes" } else { "" };
+        return (DatabaseState::Removing, detail.to_owned());
     }
     if let Some(reason) = view.creation_failure() {
         return (DatabaseState::Failed, reason);
@@ -166,6 +167,8 @@ fn backups_view(view: DatabaseView<'_>) -> DatabaseBackups {
         failure: view.backup_failure().unwrap_or_default(),
         tested_ms: status.tested_at,
         test_failure: status.test_failure.clone().unwrap_or_default(),
+        outlive_removal: view.state.format().keeps_removed_databases()
+            && view.database.last_primary.is_some(),
         requested: status.handled_request < view.database.backup_request,
     }
 }

@@ -1,14 +1,17 @@
 //! Lists kept volumes, which remain on a node after their containers were removed. Also handles adoption, in
-//! which a mounted volume takes over the data of a kept volume.
+//! which a mounted volume takes over the data of a volume that is not in use.
 
 use temps_core::command::VolumeCommand;
 use temps_core::container_data::budget::KEEP_TIME;
-use temps_core::model::{ClusterState, KeptStatus, KeptVolume, VolumeId};
+use temps_core::model::{ClusterState, KeptStatus, KeptVolume, Role, VolumeId};
 use temps_core::volumes;
+use temps_core::volumes::adoptable::Adoptable;
 use temps_wire::proto::{self, AdoptVolumeRequest, VolumeTaskStarted};
 use temps_wire::states::KeptState;
+use tonic::Status;
 
 use crate::auth::caller::Caller;
+use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::limits;
 use crate::result::ApiResult;
@@ -18,12 +21,29 @@ pub(crate) async fn adopt(
     caller: Caller,
     request: AdoptVolumeRequest,
 ) -> ApiResult<VolumeTaskStarted> {
-    let AdoptVolumeRequest { project, volume, name } = request;
+    let AdoptVolumeRequest { project, volume, name, environment } = request;
     limits::check_text_length("the project's name", &project)?;
+    limits::check_text_length("the environment's name", &environment)?;
     limits::check_text_length("the volume's name", &name)?;
-    let name = Some(name).filter(|name| !name.is_empty());
-    super::propose_task(context, &caller, VolumeCommand::Adopt { project, volume: VolumeId(volume), name })
-        .await
+    let [name, environment] = [name, environment].map(|text| Some(text).filter(|text| !text.is_empty()));
+    let volume = VolumeId(volume);
+    if environment.is_some() {
+        authorize_source(context, &caller, volume).await?;
+    }
+    super::propose_task(context, &caller, VolumeCommand::Adopt { project, environment, volume, name }).await
+}
+
+/// Checks that the caller may give the volume's data to another environment. Roles refer to the names of
+/// projects, so a role in a project says nothing about an earlier project with the same name.
+async fn authorize_source(context: &ApiContext, caller: &Caller, id: VolumeId) -> ApiResult<()> {
+    let state = context.read_fresh().await?;
+    let source = Adoptable::find(&state, id).filter(|source| caller.can_view(source.project()));
+    let source = source.ok_or_else(|| Status::not_found(format!("there is no volume {id}")))?;
+    if source.is_of_current_project(&state) {
+        context.authorize(caller, Role::Admin, Scope::Project(source.project()), "adopting a volume")
+    } else {
+        context.authorize(caller, Role::Admin, Scope::Cluster, "adopting a volume of a removed project")
+    }
 }
 
 /// Lists the kept volumes, newest first. `is_selected` filters them by project and environment name.

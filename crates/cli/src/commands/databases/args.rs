@@ -135,7 +135,8 @@ pub enum DatabasesCommand {
         temps databases restore shop-db --as shop-db-preview --copies 1 --for shop -e preview"
     )]
     Restore {
-        /// The database whose backups are read; it is not changed
+        /// The database whose backups are read; it is not changed. For a removed one, its name or its ID from
+        /// `temps databases list`
         database: String,
         /// The time to restore to: a local time, a time with a UTC offset, or a relative time such as '10m
         /// ago' [default: the latest]
@@ -185,10 +186,10 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         consent: ConfirmArgs,
     },
-    /// Remove a database that no application is linked to
+    /// Remove a database that no application is linked to. It can be restored for as long as it kept its backups
     #[command(visible_alias = "remove")]
     Rm {
-        /// The database's name
+        /// The database's name. The ID of a removed database, such as shop-db@7, deletes its keys for good
         database: String,
         #[command(flatten)]
         consent: ConfirmArgs,

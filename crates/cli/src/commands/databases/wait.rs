@@ -14,7 +14,7 @@ use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::watch::{get_deployment, wait_for_interrupt};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to keep waiting for a database's first backup after an attempt has failed. The status shows the
 /// failure until a retry succeeds, so this must be long enough for a slow retry to finish.
 const BACKUP_PATIENCE: Duration = Duration::from_secs(10 * 60);

@@ -83,7 +83,7 @@ pub(super) async fn follow(
         console.screen.print(&summary)?;
         if task.kind() != Some(TaskType::Backup) {
             console.screen.note(&format!(
-                "Old volumes are kept until you delete them. See  temps volumes list {flags}"
+                "Old volumes are kept until you delete them, and `temps volumes adopt` brings one back. See  temps volumes list {flags}"
             ));
         }
     }

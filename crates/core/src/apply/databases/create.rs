@@ -6,12 +6,14 @@ use super::{conflict, require_backups};
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{DatabaseChanges, NewDatabase, Outcome, Rejection, Resource};
 use crate::databases::copies::available_nodes;
-use crate::databases::{DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, parameters, shared_image, spec, valkey};
+use crate::databases::{
+    DatabaseView, IMAGE_ENVIRONMENT, IN_CLUSTER, parameters, removed, shared_image, spec, valkey,
+};
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseEngine, DatabaseOrigin, DatabasePart, DatabaseRole,
     DatabaseSettings, DatabaseStore, DeploymentKind, EnvironmentId, FormerRepository, Millis,
-    OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RepositoryStatus, RuntimeKind, Source,
-    Variables,
+    OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RemovedDatabase, RepositoryStatus,
+    RuntimeKind, Source, Variables, Volume,
 };
 use crate::{backups, recovery, text};
 
@@ -35,7 +37,11 @@ impl ApplyContext<'_> {
                 "{name} is already the name of a project or database; choose another name"
             )));
         }
-        let source = new.origin.as_ref().map(|(name, _)| self.require_database(name)).transpose()?;
+        let find_source = |name: &str| match removed::find(self.state, name) {
+            Some(removed) => Ok(removed.view(self.state)),
+            None => self.require_database(name),
+        };
+        let source = new.origin.as_ref().map(|(name, _)| find_source(name)).transpose()?;
         let origin = source
             .zip(new.origin.as_ref())
             .map(|(view, (_, target))| self.resolve_origin(view, *target))
@@ -344,7 +350,13 @@ impl ApplyContext<'_> {
                 "the backups of {name} are moving to a destination; try again when `temps databases show {name}` has a restorable span"
             )));
         }
-        let origin = DatabaseOrigin { id: database.id, name: name.clone(), target, former_repository: None };
+        let origin = DatabaseOrigin {
+            id: database.id,
+            name: name.clone(),
+            target,
+            former_repository: None,
+            borrowed_volumes: None,
+        };
         let is_live = database.primary().is_some();
         let former = match target {
             Some(target) if target >= database.repository => None,
@@ -360,7 +372,10 @@ impl ApplyContext<'_> {
             check_bucket(destination, &found.target)?;
             return Ok(DatabaseOrigin { former_repository: Some(*id), ..origin });
         }
-        if database.settings.destination.is_none() && view.instance(DatabasePart::Backups).is_none() {
+        let removed = self.state.removed_databases.get(&database.id);
+        if let Some(removed) = removed {
+            check_removed_origin(view, removed, target)?;
+        } else if database.settings.destination.is_none() && view.instance(DatabasePart::Backups).is_none() {
             return Err(conflict(format!(
                 "the backups of {name} are in the cluster, and their repository is not running; see `temps databases show {name}`"
             )));
@@ -376,13 +391,44 @@ impl ApplyContext<'_> {
             return Err(invalid("that time is in the future; check its time zone"));
         }
         if target.is_some() && target < store.backups.oldest {
+            let command = if removed.is_some() { "list".to_owned() } else { format!("show {name}") };
             return Err(invalid(format!(
-                "that time is before the oldest backup; `temps databases show {name}` has the restorable span"
+                "that time is before the oldest backup; `temps databases {command}` has the restorable span"
             )));
         }
         let now = view.is_archiving().then_some(self.wall_time.max(store.backups.oldest.unwrap_or_default()));
-        Ok(DatabaseOrigin { target: target.or(now), ..origin })
+        let borrowed_volumes = removed.and_then(|removed| removed.removal.volumes);
+        Ok(DatabaseOrigin { target: target.or(now), borrowed_volumes, ..origin })
     }
+}
+
+fn check_removed_origin(
+    view: DatabaseView<'_>,
+    removed: &RemovedDatabase,
+    target: Option<Millis>,
+) -> Result<(), Rejection> {
+    let (state, reference) = (view.state, removed.reference());
+    let is_readable =
+        |volume: &Volume| !volume.is_missing && available_nodes(state).any(|node| node.id == volume.node);
+    if view.database.settings.destination.is_none() && !removed.volume(state).is_some_and(is_readable) {
+        return Err(conflict(format!(
+            "the volume with the backups of {reference} is missing, or its node is not in service; see `temps volumes list` and `temps nodes list`"
+        )));
+    }
+    if let Some(name) = &view.database.settings.destination
+        && !state.backup_destinations.contains_key(name)
+    {
+        return Err(conflict(format!(
+            "the backups of {reference} are in {name}; add that destination again with `temps backups add`"
+        )));
+    }
+    // Valkey restores the last snapshot before the time, but PostgreSQL must reach that very moment.
+    if view.database.is_postgres() && target > Some(view.store.archive.until) {
+        return Err(invalid(format!(
+            "the backups of {reference} end before that time; leave out --to to restore their last moment"
+        )));
+    }
+    Ok(())
 }
 
 /// Refuses to lower the memory limit of a Valkey database if its data would no longer fit. Valkey keeps all

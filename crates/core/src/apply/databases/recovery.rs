@@ -67,6 +67,7 @@ impl ApplyContext<'_> {
                 name: old.name.clone(),
                 target: None,
                 former_repository,
+                borrowed_volumes: None,
             }),
             name: old.name,
             secret: old.secret,

@@ -13,10 +13,17 @@ use crate::rollout::strategy;
 
 impl ApplyContext<'_> {
     pub(in crate::apply) fn apply_database_step(&mut self, id: ProjectId, step: &DatabaseStep) {
-        if self.state.databases.get(&id).is_none_or(|database| database.is_removed) {
+        let is_applicable = match (step, self.state.databases.get(&id)) {
+            (DatabaseStep::Forget, _) => true,
+            (DatabaseStep::FinishRemoval, Some(database)) => database.is_removed,
+            (_, database) => database.is_some_and(|database| !database.is_removed),
+        };
+        if !is_applicable {
             return;
         }
         match step {
+            DatabaseStep::FinishRemoval => _ = self.remove_database_project(id),
+            DatabaseStep::Forget => _ = self.forget_removed_database(id),
             DatabaseStep::EndSession(copy) => self.end_session(id, *copy),
             DatabaseStep::AddCopy(node) => {
                 let since = self.state.clock;
@@ -52,7 +59,7 @@ impl ApplyContext<'_> {
         let view = self.view(id);
         let Some(image) = view.image() else { return };
         let release = Release {
-            spec: Arc::new(spec::part_spec(&view.database.settings, part, image)),
+            spec: Arc::new(spec::part_spec(view.database, part, image)),
             files: [("token".to_owned(), Redacted(view.database.token(part)))].into(),
             ..image.clone()
         };
@@ -105,6 +112,7 @@ impl ApplyContext<'_> {
                 database.promotable.remove(&copy);
                 self.store_mut(id).positions.remove(&copy);
             }
+            DatabasePart::Backups if self.database(id).borrowed_volumes().is_some() => {}
             DatabasePart::Backups if self.database(id).settings.destination.is_none() => {
                 self.store_mut(id).backups = RepositoryStatus::default();
                 self.emit_database_event(id, DatabaseEvent::BackupsLost);
@@ -128,8 +136,14 @@ impl ApplyContext<'_> {
         self.remove_links_of(environment);
         let Some(database) = self.state.databases.get(&project) else { return };
         if !self.state.projects.contains_key(&project) {
-            self.state.databases.remove(&project);
-            self.state.database_stores.remove(&project);
+            self.retire_database(project);
+        } else if database.borrowed_volumes().is_some()
+            && database.pending_origin().is_none()
+            && self.view(project).environment(DatabasePart::Backups).is_none()
+        {
+            if let Some(origin) = &mut self.database_mut(project).origin {
+                origin.borrowed_volumes = None;
+            }
         } else if !database.is_removed
             && let Some(set) = self.state.volumes.get_mut(&environment)
             && CopyId::parse(&set.environment).is_some()

@@ -55,9 +55,12 @@ impl ApplyContext<'_> {
         self.check_not_removing(project, environment)?;
         let existing = self.state.environment(project, environment);
         let previous_secrets = existing.map(|e| e.secrets.clone()).unwrap_or_default();
-        if let Some(missing_name) =
-            remove.iter().chain(withdraw).find(|name| !previous_secrets.contains_key(*name))
-        {
+        let is_pending_removal = |name: &String| {
+            self.format.withdraws_removed_secrets()
+                && existing.is_some_and(|e| is_still_live(self.state, e, name))
+        };
+        let mut changed_names = remove.iter().chain(withdraw.iter().filter(|name| !is_pending_removal(name)));
+        if let Some(missing_name) = changed_names.find(|name| !previous_secrets.contains_key(*name)) {
             return Err(not_found(format!("secret {missing_name:?} of {project} {environment}")));
         }
         let mut variables = existing.map(|e| e.variables.clone()).unwrap_or_default();
@@ -160,6 +163,12 @@ fn running_secret(release: &Release, name: &str) -> Option<NewSecret> {
     let value = release.value(name).filter(|value| release.spec.variables.get(name) != Some(value))?;
     let form = if release.files.contains_key(name) { SecretForm::File } else { SecretForm::Variable };
     Some(NewSecret { value: value.clone(), form })
+}
+
+/// Whether the live release runs with a value of `name` that no variable of the environment accounts for.
+fn is_still_live(state: &ClusterState, environment: &Environment, name: &str) -> bool {
+    !environment.variables.contains_key(name)
+        && state.live_release(environment).is_some_and(|live| running_secret(live, name).is_some())
 }
 
 /// Writes a secret's current value into each of the environment's releases that uses the secret. Returns

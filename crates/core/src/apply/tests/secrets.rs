@@ -69,6 +69,28 @@ fn rollbacks_use_old_secret_value_until_it_is_retired() {
 }
 
 #[test]
+fn removal_is_withdrawn_while_the_live_release_has_the_secret() {
+    let Command::SetSecrets(empty) = set_secrets(&[], &[]) else { unreachable!() };
+    let names = || vec!["KEY".to_owned(), "tls.key".to_owned()];
+    let remove = || Command::SetSecrets(SecretsChange { remove: names(), ..empty.clone() });
+    let withdraw = || Command::SetSecrets(SecretsChange { withdraw: names(), ..empty.clone() });
+    let secrets = |cluster: &Cluster| -> Vec<_> {
+        let environment = cluster.state.environment("shop", "production").unwrap();
+        environment.secrets.values().map(|secret| (secret.value.0.clone(), secret.form)).collect()
+    };
+    let mut cluster = Cluster::new();
+    cluster.write_ok(set_secrets(&[("KEY", "one"), ("tls.key", "two")], &[]));
+    cluster.succeed(deploy('a', spec()));
+    let before = secrets(&cluster);
+    cluster.write_ok(remove());
+    cluster.write_ok(withdraw());
+    assert_eq!(secrets(&cluster), before);
+    cluster.write_ok(remove());
+    cluster.succeed(deploy('b', spec()));
+    assert!(cluster.write_err(withdraw()).contains("KEY"));
+}
+
+#[test]
 fn preview_that_withdraws_its_own_secret_inherits_again() {
     let change = |environment: &str, set: &[(&str, &str)], withdraw: Vec<String>| {
         let Command::SetSecrets(change) = set_secrets(set, &[]) else { unreachable!() };

@@ -1,15 +1,13 @@
 //! Records nodes' reports about data outside the current volumes, such as kept volumes. A kept volume holds
-//! the data of a removed container. Also handles requests to remove a kept volume or to adopt it (copy its
-//! data into an application's volume).
+//! the data of a removed container.
 
-use super::super::{ApplyContext, ApplyResult, done, not_found, unchanged};
-use crate::command::{DataReport, Rejection};
-use crate::container_data::{self, MAX_UNSAVED_PATHS, printable_path, warnings};
+use super::super::{ApplyContext, ApplyResult, done, unchanged};
+use crate::command::DataReport;
+use crate::container_data::{self, MAX_UNSAVED_PATHS, printable_path};
 use crate::model::{
-    Adoption, DataEvent, DeploymentId, EnvironmentId, EventGroup, EventKind, InstanceId, KeptData,
-    KeptStatus, KeptVolume, Millis, NodeId, Spec, UnsavedData, VolumeId,
+    DataEvent, DeploymentId, EventGroup, EventKind, InstanceId, KeptData, KeptStatus, KeptVolume, Millis,
+    NodeId, UnsavedData, VolumeId,
 };
-use crate::volumes::prepare;
 
 /// A kept volume that is deleted less than this long before its expiry does not count as deleted early. The
 /// margin is needed because a node's reading of the cluster clock may be slightly ahead of the leader's.
@@ -122,80 +120,9 @@ impl ApplyContext<'_> {
         Some(())
     }
 
-    pub(super) fn remove_kept(&mut self, project: &str, id: VolumeId) -> ApplyResult {
-        if container_data::is_being_adopted(self.state, self.require_kept(project, id)?) {
-            let reason = format!("{id} is being adopted; wait for that, or use `temps volumes cancel`");
-            return Err(Rejection::Conflict { reason });
-        }
-        self.set_kept_status(id, KeptStatus::Removed);
-        done()
-    }
-
     pub(super) fn set_kept_status(&mut self, id: VolumeId, status: KeptStatus) {
         if let Some(kept) = self.state.kept_volumes.get_mut(&id) {
             kept.status = status;
         }
-    }
-
-    pub(super) fn adopt_kept(&mut self, project: &str, id: VolumeId, name: Option<&String>) -> ApplyResult {
-        let conflict = |reason| Rejection::Conflict { reason };
-        let kept = self.require_kept(project, id)?;
-        let (environment, name) = self.adoption_target(kept, name).map_err(conflict)?;
-        let set = self.state.volumes.get(&environment);
-        let set = set.ok_or_else(|| {
-            conflict("the application has not started with its volumes yet; start it first".to_owned())
-        })?;
-        let task = prepare::prepare_adoption(self.state, set, kept).map_err(conflict)?;
-        self.request_adoption(environment, task, Adoption { kept: id, name })
-    }
-
-    fn require_kept(&self, project: &str, id: VolumeId) -> Result<&KeptVolume, Rejection> {
-        let kept = self.state.kept_volumes.get(&id);
-        kept.filter(|kept| kept.data.project == project && kept.status != KeptStatus::Removed)
-            .ok_or_else(|| not_found(format!("kept volume {id} in project {project:?}")))
-    }
-
-    /// Returns the environment and the name of the volume that receives a kept volume's data. The environment
-    /// must be the same one that wrote the data, not a later environment with the same name.
-    fn adoption_target(
-        &self,
-        kept: &KeptVolume,
-        name: Option<&String>,
-    ) -> Result<(EnvironmentId, String), String> {
-        let id = kept.id;
-        let node = self.state.node_name(kept.node);
-        if kept.data.is_missing {
-            return Err(format!(
-                "{id} is missing on {node}; `temps volumes list` shows the other kept volumes"
-            ));
-        }
-        let Some(environment) = kept.data.environment_id.and_then(|id| self.state.environments.get(&id))
-        else {
-            return Err(format!(
-                "the environment of {id} was removed; copy the files from the Docker volume {} on {node}",
-                kept.data.engine_name
-            ));
-        };
-        let release =
-            self.state.live_release(environment).ok_or("the application has no release; deploy it first")?;
-        Ok((environment.id, choose_volume(&release.spec, kept, name)?))
-    }
-}
-
-fn choose_volume(spec: &Spec, kept: &KeptVolume, requested: Option<&String>) -> Result<String, String> {
-    let id = kept.id;
-    let source = &kept.data.source;
-    let names = spec.volumes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-    match requested.or_else(|| container_data::volume_at(spec, &source.path)) {
-        Some(name) if spec.volumes.contains_key(name) => Ok(name.clone()),
-        _ if spec.volumes.is_empty() => Err(format!(
-            "the application has no volume for {id}: {}, deploy, and run this command again",
-            warnings::advice(source)
-        )),
-        Some(name) => Err(format!("the application has no volume {name:?}; choose one of: {names}")),
-        None => Err(format!(
-            "no volume is mounted at {}; add one and deploy, or pass `--as NAME` to replace the content of one of: {names}",
-            source.path
-        )),
     }
 }

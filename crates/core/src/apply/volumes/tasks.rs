@@ -43,11 +43,11 @@ impl ApplyContext<'_> {
     pub(super) fn request_adoption(
         &mut self,
         id: EnvironmentId,
-        task: prepare::PreparedTask,
+        (kind, task): (TaskKind, prepare::PreparedTask),
         adoption: Adoption,
     ) -> ApplyResult {
-        self.check_can_begin(id, TaskKind::Move)?;
-        self.insert_task(id, TaskKind::Move, task, Some(self.actor.to_owned()));
+        self.check_can_begin(id, kind)?;
+        self.insert_task(id, kind, task, Some(self.actor.to_owned()));
         if let Some(task) = self.task_mut(id) {
             task.adoption = Some(adoption);
         }
@@ -296,6 +296,7 @@ impl ApplyContext<'_> {
         let node = task.target;
         let mut names = task.snapshot.iter().flat_map(|s| s.volumes.clone()).collect::<Vec<_>>();
         if let Some(adoption) = &task.adoption {
+            names.retain(|name| *name != adoption.name);
             names.push(adoption.name.clone());
             self.set_kept_status(adoption.kept, KeptStatus::Adopted);
         }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{DatabaseAccess, DatabaseRole};
 use super::engine::{DatabaseEngine, DatabasePlatform};
+use super::removed::DatabaseRemoval;
 use super::store::WalArchiveStatus;
 use crate::model::id::{CopyId, EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId};
 use crate::model::records::{MAX_GROUPS, Record};
@@ -60,6 +61,9 @@ pub struct Database {
     /// Whether a problem has been reported since the database was last free of problems.
     pub is_degraded: bool,
     pub is_removed: bool,
+    /// Set together with `is_removed`, from log format 23.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal: Option<DatabaseRemoval>,
     /// The highest value that `max_connections` had in the past. A copy inherits this value from its primary
     /// and allocates shared memory for it, so the value restricts how far the memory limit can be lowered.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
@@ -217,6 +221,11 @@ pub struct DatabaseOrigin {
     /// `None` for its current repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_repository: Option<Millis>,
+    /// The environment whose volume has the backups of a removed source. Nothing of that source runs, so the
+    /// new database's part `backups` mounts and serves the volume. After the restore, that part is removed,
+    /// this field is cleared, and a part with a volume of its own is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub borrowed_volumes: Option<EnvironmentId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,6 +287,12 @@ impl Database {
     #[must_use]
     pub fn former_repository(&self, id: Option<Millis>) -> Option<&FormerRepository> {
         self.former_repositories.iter().find(|repository| Some(repository.id) == id)
+    }
+
+    /// See [`DatabaseOrigin::borrowed_volumes`].
+    #[must_use]
+    pub fn borrowed_volumes(&self) -> Option<EnvironmentId> {
+        self.origin.as_ref()?.borrowed_volumes
     }
 
     /// Returns the origin while the restore is unfinished.

@@ -80,8 +80,8 @@ pub enum KeptStatus {
     Removed,
 }
 
-/// An extra step in a volume move, which gives an application the data preserved from a removed container.
-/// The target node copies the volume `kept` into one of the application's new volumes.
+/// An extra step in a volume task, which gives an application the data of a volume that is not in use. The
+/// target node copies the volume `kept` into one of the application's new volumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
     pub kept: VolumeId,

@@ -2,6 +2,7 @@
 
 mod access;
 mod names;
+mod removal;
 mod shared_image;
 mod standby_loss;
 mod unattended;

@@ -1,5 +1,7 @@
 //! Backups, restores and moves of volumes, with nodes whose work takes no time.
 
+mod adoption;
+
 use super::Cluster;
 use super::machines::database_spec;
 use crate::command::{Command, DataReport, Lifecycle, TaskRequest, VolumeCommand};
@@ -280,6 +282,7 @@ fn container_data_is_adopted_only_by_its_project_and_survives_a_failed_adoption(
     let adopt = |project: &str| {
         Command::Volumes(VolumeCommand::Adopt {
             project: project.to_owned(),
+            environment: None,
             volume,
             name: Some("data".to_owned()),
         })

@@ -125,7 +125,9 @@ fn random_volume_command(rng: &mut StdRng, project: String, environment: String)
     let (id, node) = (EnvironmentId(id), NodeId(number));
     match rng.random_range(0..6) {
         0 => VolumeCommand::Request { project, environment, request: TaskRequest::Move { node: Some(node) } },
-        1 if number % 2 == 0 => VolumeCommand::Adopt { project, volume: VolumeId(number), name: None },
+        1 if number % 2 == 0 => {
+            VolumeCommand::Adopt { project, environment: None, volume: VolumeId(number), name: None }
+        }
         1 => VolumeCommand::Cancel { project, environment },
         2 if id.0 % 2 == 1 => {
             let places = vec![UnsavedData { path: project, kind: UnsavedKind::Uploads }];

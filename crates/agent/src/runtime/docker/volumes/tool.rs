@@ -1,21 +1,16 @@
 //! A container that mounts an environment's volumes and runs commands on them. It has no network.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bollard::container::LogOutput;
 use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::{ContainerCreateBody, ExecConfig, HostConfig, Mount, MountType};
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::StreamExt;
-use temps_core::container_data::layer::split;
 use temps_core::model::EnvironmentId;
-use temps_core::volumes::prepare::DISK_RESERVE;
 
-use super::unsaved;
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::container::{CLUSTER_LABEL, COMMAND_LABEL, NODE_LABEL};
 use crate::runtime::docker::defaults::base_host_config;
@@ -30,7 +25,6 @@ const CAPABILITIES: [&str; 7] =
 const MAX_ERROR_BYTES: usize = 16 * 1024;
 /// How long the tool container runs `sleep`, in seconds (30 days). It is normally removed much earlier.
 const LIFETIME: &str = "2592000";
-const COPY_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
 
 #[derive(Clone, Debug)]
 pub struct ToolOptions<'a> {
@@ -72,30 +66,6 @@ impl DockerRuntime {
             (COMMAND_LABEL, self.run_id.clone()),
         ];
         HashMap::from(labels.map(|(name, value)| (name.to_owned(), value)))
-    }
-
-    /// Returns the name of the container that mounts the source volume when one volume is copied to another.
-    /// The source and the target need separate containers, because the engine locks a container while reading
-    /// its files.
-    fn source_name(&self, environment: EnvironmentId) -> String {
-        format!("{}-source", self.tool_name(environment))
-    }
-
-    /// Copies the contents of `volume` to `path` in an environment's tool container, where the target volume
-    /// is mounted.
-    ///
-    /// # Errors
-    /// Fails if the engine is unavailable or refuses, or the disk is full.
-    pub async fn copy_to_tool(&self, tool: &ToolOptions<'_>, volume: &str, path: &str) -> io::Result<()> {
-        let source = self.source_name(tool.environment);
-        let target = self.tool_name(tool.environment);
-        self.engine.free_container_name(&source).await?;
-        self.create_mounting_container(&source, tool.image, (volume, path)).await?;
-        let limits = (self.free_volume_space().await?.saturating_sub(DISK_RESERVE), COPY_TIMEOUT);
-        match unsaved::copy(&self.engine, (&source, path), (&target, split(path).0), limits).await? {
-            0 => Err(io::ErrorKind::NotFound.into()),
-            _ => Ok(()),
-        }
     }
 
     /// Starts an environment's tool container, in place of any earlier one.
@@ -149,8 +119,7 @@ impl DockerRuntime {
     /// # Errors
     /// Fails if the engine is unavailable.
     pub async fn remove_tool(&self, environment: EnvironmentId) -> Result<(), EngineError> {
-        self.engine.free_container_name(&self.tool_name(environment)).await?;
-        self.engine.free_container_name(&self.source_name(environment)).await
+        self.engine.free_container_name(&self.tool_name(environment)).await
     }
 }
 

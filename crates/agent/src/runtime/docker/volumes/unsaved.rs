@@ -22,7 +22,6 @@ use self::progress::Scan;
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::container::{Container, DISPOSABLE_LABEL};
 
-pub(in crate::runtime::docker) use self::archive::copy;
 pub(in crate::runtime::docker) use self::progress::Progress;
 pub use self::records::KeptRecords;
 

@@ -39,7 +39,7 @@ pub(super) async fn owner(engine: &Engine, container: &str, path: &str) -> io::R
 
 /// Copies a path from one container into a directory in another container, preserving owners and modes.
 /// Returns the size of the archive, which is 0 if the path does not exist.
-pub(in crate::runtime::docker) async fn copy(
+pub(super) async fn copy(
     engine: &Engine,
     (source, path): (&str, &str),
     (target, directory): (&str, &str),

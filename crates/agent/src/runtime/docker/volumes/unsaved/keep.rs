@@ -172,7 +172,7 @@ impl DockerRuntime {
 
     /// Creates a container that only mounts a volume, and is never started. No other container may have this
     /// `name`.
-    pub(in crate::runtime::docker) async fn create_mounting_container(
+    async fn create_mounting_container(
         &self,
         name: &str,
         image: &str,

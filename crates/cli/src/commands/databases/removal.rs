@@ -1,0 +1,114 @@
+//! Removes a database, and lists the removed ones that can still be restored.
+
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use serde_json::{Value, json};
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{DatabaseName, ListDatabasesRequest, ListDatabasesResponse, RemovedDatabase};
+use temps_wire::states::DatabaseState;
+use temps_wire::wording::databases as wording;
+
+use super::wait::POLL_INTERVAL;
+use super::{Console, fetch, import};
+use crate::exit::{Code, Failure};
+use crate::json::time;
+use crate::screen::{Table, escape};
+use crate::settings::ConfirmArgs;
+use crate::timeline::format_date;
+use crate::watch::wait_for_interrupt;
+
+/// Longer than the cluster waits for a database's last backup.
+const TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+pub(super) async fn run(console: &mut Console, name: String, consent: ConfirmArgs) -> Result<Code, Failure> {
+    let (client, mode) = (console.client()?, console.settings.confirm_mode(consent));
+    let earlier = list(&client).await?.removed;
+    let (request, result) = (DatabaseName { database: name.clone() }, json!({ "removed": name }));
+    if earlier.iter().any(|removed| removed.id == name) {
+        let question = format!("Delete the keys of {name}? Its backups can then never be restored.");
+        console.screen.confirm_by_name(&escape(&question), &name, mode)?;
+        client.send(&request, Api::remove_database).await?;
+        return console.print_result(&result, &escape(&format!("Deleted the keys of {name}.")));
+    }
+    let database = fetch(&client, &name).await?;
+    import::warn_of_slot(console, &name).await;
+    let question = format!("Remove {name}? {}.", wording::removal_effect(&database));
+    console.screen.confirm_by_name(&escape(&question), &name, mode)?;
+    client.send(&request, Api::remove_database).await?;
+    let mut text = format!("Removed {name}.");
+    if database.backups.is_some_and(|backups| backups.outlive_removal) {
+        console.screen.note("saving the last writes");
+        let mut all = await_removal(&client, &name).await?.into_iter();
+        text += &match all.rfind(|removed| removed.name == name && earlier.iter().all(|e| e.id != removed.id))
+        {
+            Some(removed) => describe_restore(&removed, &console.screen.options.zone),
+            None => " It had no backup, so it cannot be restored.".to_owned(),
+        };
+    }
+    let volumes = format!("Its volumes are kept until you delete them; see  temps volumes list -p {name}");
+    console.print_result(&result, &format!("{}\n{}", escape(&text), escape(&volumes)))
+}
+
+/// Formats the list that is printed after the table of databases. Returns an empty string if there are none.
+pub(super) fn section(databases: &[RemovedDatabase], zone: &TimeZone) -> String {
+    if databases.is_empty() {
+        return String::new();
+    }
+    let date =
+        |millis: Option<u64>| millis.map_or_else(|| "-".to_owned(), |millis| format_date(millis, zone));
+    let mut table = Table::new(["ID", "ENGINE", "BACKUPS IN", "RESTORABLE FROM", "TO", "KEPT UNTIL"]);
+    for removed in databases.iter().cloned() {
+        let [from, to, expiry] =
+            [removed.restorable_from_ms, removed.restorable_until_ms, Some(removed.expires_ms)].map(date);
+        table.add_row([removed.id, removed.engine, removed.place, from, to, expiry]);
+    }
+    format!("\n\nRemoved, for `temps databases restore ID --as NAME`:\n{}", table.render())
+}
+
+pub(super) fn to_json(removed: &RemovedDatabase) -> Value {
+    json!({
+        "id": removed.id,
+        "name": removed.name,
+        "engine": removed.engine,
+        "place": removed.place,
+        "restorable_from": time(removed.restorable_from_ms),
+        "restorable_until": time(removed.restorable_until_ms),
+        "removed_at": time(Some(removed.removed_ms)),
+        "expires_at": time(Some(removed.expires_ms)),
+    })
+}
+
+pub(super) async fn list(client: &Client) -> Result<ListDatabasesResponse, Failure> {
+    Ok(client.send(&ListDatabasesRequest {}, Api::list_databases).await?)
+}
+
+/// Waits until the database is gone, and returns all removed databases.
+async fn await_removal(client: &Client, name: &str) -> Result<Vec<RemovedDatabase>, Failure> {
+    let waiting = async {
+        loop {
+            let ListDatabasesResponse { databases, removed } = list(client).await?;
+            if !databases.iter().any(|d| d.name == name && d.state() == Some(DatabaseState::Removing)) {
+                return Ok(removed);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let stopped = |code, reason| {
+        Failure::new(code, reason).help("the removal continues; follow it with  temps databases list")
+    };
+    tokio::select! {
+        () = wait_for_interrupt() => Err(stopped(Code::Interrupted, "interrupted")),
+        result = tokio::time::timeout(TIMEOUT, waiting) => result.map_err(|_| stopped(Code::TimedOut, "timed out"))?,
+    }
+}
+
+fn describe_restore(removed: &RemovedDatabase, zone: &TimeZone) -> String {
+    let RemovedDatabase { id, name, .. } = removed;
+    let moment = removed.restorable_until_ms.map(|millis| format!(" as of {}", format_date(millis, zone)));
+    format!(
+        " Until {}, its data{} can be restored with  temps databases restore {id} --as {name}",
+        format_date(removed.expires_ms, zone),
+        moment.unwrap_or_default()
+    )
+}

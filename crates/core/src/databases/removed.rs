@@ -1,0 +1,66 @@
+//! Queries about removed databases. Their names are free again, so users refer to one as `NAME@ID`.
+
+use super::DatabaseView;
+use crate::model::{ClusterState, DatabasePart, Millis, ProjectId, RemovedDatabase, Volume};
+
+/// Finds a removed database by its [reference](RemovedDatabase::reference).
+#[must_use]
+pub fn find<'a>(state: &'a ClusterState, reference: &str) -> Option<&'a RemovedDatabase> {
+    all(state).find(|removed| removed.reference() == reference)
+}
+
+pub fn all(state: &ClusterState) -> impl Iterator<Item = &RemovedDatabase> {
+    state.removed_databases.values().map(|removed| &**removed)
+}
+
+/// Returns the source of a restore, which may have been removed.
+#[must_use]
+pub fn source(state: &ClusterState, id: ProjectId) -> Option<DatabaseView<'_>> {
+    let live = state.databases.get(&id).map(|database| DatabaseView::new(state, database));
+    live.or_else(|| Some(state.removed_databases.get(&id)?.view(state)))
+}
+
+impl RemovedDatabase {
+    /// Returns the name and the ID, such as `shop-db@7`.
+    #[must_use]
+    pub fn reference(&self) -> String {
+        format!("{}@{}", self.database.name, self.database.id.0)
+    }
+
+    #[must_use]
+    pub fn view<'a>(&'a self, state: &'a ClusterState) -> DatabaseView<'a> {
+        DatabaseView { state, database: &self.database, store: &self.store }
+    }
+
+    /// Returns the volume with the backups, unless they are in a bucket or the volume is gone for good.
+    #[must_use]
+    pub fn volume<'a>(&self, state: &'a ClusterState) -> Option<&'a Volume> {
+        state
+            .volumes
+            .get(&self.removal.volumes?)?
+            .current()
+            .find(|volume| state.nodes.contains_key(&volume.node))
+    }
+
+    /// Whether the record is of no further use, because it has expired or its backups are gone.
+    pub(crate) fn is_obsolete(&self, state: &ClusterState, now: Millis) -> bool {
+        now >= self.expires_at || self.database.settings.destination.is_none() && self.volume(state).is_none()
+    }
+}
+
+impl DatabaseView<'_> {
+    /// Whether the removal of the database waits for its last writes to reach the backups.
+    #[must_use]
+    pub fn awaits_last_backup(self, now: Millis) -> bool {
+        let (database, store) = (self.database, self.store);
+        let Some(removal) = database.removal.filter(|removal| now < removal.deadline) else { return false };
+        let is_saved = match database.is_postgres() {
+            true => store.restorable_span().is_some_and(|(_, until)| until >= removal.requested_at),
+            false => store.backups.handled_request >= database.backup_request,
+        };
+        let can_save = self.is_archiving()
+            && self.instance(DatabasePart::Backups).is_some()
+            && self.backup_failure().is_none();
+        can_save && !is_saved
+    }
+}

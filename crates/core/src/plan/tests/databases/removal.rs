@@ -1,0 +1,135 @@
+//! A removed database stays restorable for its retention period, and is then forgotten.
+
+use super::{Cluster, PRIMARY, copy, request};
+use crate::command::{Command, DatabaseChanges, DatabaseRequest, NewDatabase, StoreWrite, VolumeCommand};
+use crate::databases::{self, removed};
+use crate::invariants;
+use crate::model::{
+    Artifact, DAY, DatabasePart, Deletion, EnvironmentId, Instance, Millis, RepositoryStatus,
+    WalArchiveStatus,
+};
+use crate::nodes::assignment::assignment;
+
+const REFERENCE: &str = "db@1";
+
+fn creation(origin: Option<(&str, Option<Millis>)>) -> Command {
+    request(DatabaseRequest::Create(Box::new(NewDatabase {
+        context: Artifact::bundle("c".repeat(64), 1),
+        changes: DatabaseChanges { copies: Some(1), ..DatabaseChanges::default() },
+        origin: origin.map(|(name, time)| (name.to_owned(), time)),
+        ..NewDatabase::default()
+    })))
+}
+
+fn forget() -> Command {
+    Command::Database { name: REFERENCE.to_owned(), request: DatabaseRequest::Remove }
+}
+
+impl Cluster {
+    /// Returns a cluster with a database that has a backup, and the environment whose volume has that backup.
+    fn with_backed_up_database() -> (Self, EnvironmentId) {
+        let mut cluster = Self::with_containers();
+        cluster.write(creation(None));
+        cluster.build_everywhere('d');
+        cluster.advance(1_000);
+        cluster.promote_first_copy();
+        let Instance { environment, node, .. } = *cluster.database().instance(DatabasePart::Backups).unwrap();
+        let volumes = [("backups".to_owned(), None)].into();
+        cluster.write(Command::Volumes(VolumeCommand::Found { environment, node, generation: 0, volumes }));
+        let status = RepositoryStatus { oldest: Some(cluster.now), ..RepositoryStatus::default() };
+        assert!(cluster.store(DatabasePart::Backups, StoreWrite::Backups(status)));
+        cluster.archive();
+        cluster.advance(10_000);
+        (cluster, environment)
+    }
+
+    fn with_removed_database() -> (Self, EnvironmentId) {
+        let (mut cluster, environment) = Self::with_backed_up_database();
+        cluster.write(request(DatabaseRequest::Remove));
+        cluster.archive();
+        cluster.advance(60_000);
+        (cluster, environment)
+    }
+
+    fn promote_first_copy(&mut self) {
+        assert!(self.put(1, "leader", "") && self.put(1, "members/copy-1", PRIMARY));
+    }
+
+    fn archive(&mut self) {
+        let status = WalArchiveStatus { marker: self.now, until: self.now, ..WalArchiveStatus::default() };
+        assert!(self.store(copy(1), StoreWrite::Archive(status)));
+    }
+
+    /// Returns the other environment whose volume the part `backups` mounts.
+    fn lender(&self) -> Option<EnvironmentId> {
+        let instance = self.database().instance(DatabasePart::Backups).unwrap();
+        Some(assignment(&self.state, instance.node).instances[&instance.id].volume_owner.as_ref()?.id)
+    }
+}
+
+#[test]
+fn removal_waits_for_the_last_writes_but_not_forever() {
+    let (mut cluster, _) = Cluster::with_backed_up_database();
+    cluster.write(request(DatabaseRequest::Remove));
+    cluster.advance(9 * 60_000);
+    assert!(cluster.database().instance(copy(1)).is_some());
+    cluster.advance(2 * 60_000);
+    assert!(
+        databases::find(&cluster.state, "db").is_none() && removed::find(&cluster.state, REFERENCE).is_some()
+    );
+}
+
+#[test]
+fn restore_borrows_the_volume_of_a_removed_database_and_gives_it_back() {
+    let (mut cluster, environment) = Cluster::with_removed_database();
+    assert!(cluster.rejection_message(creation(Some(("db", None)))).contains("database \"db\""));
+    let too_late = creation(Some((REFERENCE, Some(cluster.now))));
+    assert!(cluster.rejection_message(too_late).contains("end before that time"));
+    cluster.write(creation(Some((REFERENCE, None))));
+    cluster.build_everywhere('e');
+    cluster.advance(5_000);
+    assert_eq!(cluster.lender(), Some(environment));
+    assert!(cluster.database().instance(copy(1)).is_none(), "the restore waits for the repository");
+    let volume = cluster.state.volumes[&environment].volumes[0].id;
+    let deletion = Command::Volumes(VolumeCommand::Remove { project: "db".to_owned(), volume });
+    for command in [forget(), deletion] {
+        assert!(cluster.rejection_message(command).contains("is being restored"));
+    }
+
+    assert!(cluster.store(DatabasePart::Backups, StoreWrite::Report(Box::default())));
+    cluster.advance(5_000);
+    cluster.promote_first_copy();
+    cluster.advance(60_000);
+    assert_eq!(cluster.lender(), None);
+    assert!(removed::find(&cluster.state, REFERENCE).unwrap().volume(&cluster.state).is_some());
+    invariants::check(&cluster.state).unwrap();
+}
+
+#[test]
+fn keys_and_backups_are_dropped_after_the_retention_period_or_on_request() {
+    for is_requested in [false, true] {
+        let (mut cluster, environment) = Cluster::with_removed_database();
+        cluster.now += 13 * DAY;
+        cluster.advance(0);
+        assert!(removed::find(&cluster.state, REFERENCE).is_some());
+        assert!(cluster.rejection_message(request(DatabaseRequest::Remove)).contains("database \"db\""));
+        match is_requested {
+            true => cluster.write(forget()),
+            false => cluster.now += DAY,
+        }
+        cluster.advance(0);
+        let deletions: Vec<_> =
+            cluster.state.volumes[&environment].deletions.iter().map(|(_, d)| d).collect();
+        assert_eq!(deletions, [&Deletion::Volume { name: "backups".to_owned(), generation: 0 }]);
+        assert!(cluster.state.removed_databases.is_empty());
+    }
+}
+
+#[test]
+fn record_is_dropped_with_the_volume_of_its_backups() {
+    let (mut cluster, environment) = Cluster::with_removed_database();
+    let volume = cluster.state.volumes[&environment].volumes[0].id;
+    cluster.write(Command::Volumes(VolumeCommand::Remove { project: "db".to_owned(), volume }));
+    cluster.advance(0);
+    assert!(cluster.state.removed_databases.is_empty());
+}
