@@ -84,6 +84,8 @@ def value(statement, session=None):
 
 
 def start(operation, **options):
+    """Starts an operation. Unless a test says otherwise, the database may have tables."""
+    options = {"replace": True} | options
     process = subprocess.Popen(
         [*PROGRAM, operation], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0
     )

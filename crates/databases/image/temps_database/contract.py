@@ -104,6 +104,7 @@ class ImportOptions(TypedDict, total=False):
     follow: bool
     allow_stale: bool
     check: bool
+    replace: bool
     skip: list[str]
     row_security: str | None
     jobs: int | None

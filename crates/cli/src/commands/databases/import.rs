@@ -11,12 +11,13 @@ use temps_core::version::FORMAT_0_16;
 use temps_wire::client::ClientError;
 use temps_wire::codes::ErrorCode;
 use temps_wire::proto::{CommandInput, CommandOutput};
+use temps_wire::wording::databases as wording;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
 use super::connect::open;
 use super::dumps::{self, STANDARD_STREAM, receive};
-use super::{Console, confirm, versions};
+use super::{Console, confirm, fetch, versions};
 use crate::commands::deployments::exec::forward_input;
 use crate::commands::projects::secrets::read_secret;
 use crate::exit::{Code, Failure};
@@ -81,6 +82,10 @@ struct LoadOptions {
     /// List the problems that would prevent the import, without importing anything
     #[arg(long)]
     check: bool,
+    /// Import although the database has tables or keys. The dump's statements, such as the DROP statements of
+    /// `pg_dump --clean`, then change those tables, and its keys overwrite those with the same name
+    #[arg(long, conflicts_with = "follow")]
+    replace: bool,
     /// Leave out a schema or an object, such as audit or public.logs; can be repeated
     #[arg(long, value_name = "NAME")]
     skip: Vec<String>,
@@ -124,7 +129,8 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
     let mut options = Options { load: Some(args.options.clone()), ..Options::default() };
     if let Some(path) = &args.file {
         let dump = dumps::read(console, database, path)?;
-        if args.options != LoadOptions::default() {
+        check_image(console, database, &args.options).await?;
+        if args.options != (LoadOptions { replace: args.options.replace, ..LoadOptions::default() }) {
             return perform(console, database, "import-file", &options, Some(dump)).await;
         }
         let mut operation = Operation::open(console, database, "import-file").await?;
@@ -141,6 +147,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
         if url == STANDARD_STREAM {
             url = read_secret(console, None)?;
         }
+        check_image(console, database, &args.options).await?;
         options.url = Some(url);
         "import-url"
     } else if args.status {
@@ -150,6 +157,22 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
         "import-abandon"
     };
     perform(console, database, name, &options, None).await
+}
+
+/// Refuses an import that the program in an outdated image would get wrong. With PostgreSQL, that program
+/// always replaces, and with Valkey it never does.
+async fn check_image(console: &Console, name: &str, options: &LoadOptions) -> Result<(), Failure> {
+    let database = fetch(&console.client()?, name).await?;
+    let (problem, alternative) = match (wording::is_postgres(&database), options.replace) {
+        _ if !database.needs_update || options.check || options.follow => return Ok(()),
+        (true, false) => ("would not stop the dump from dropping tables", "add --replace to allow that"),
+        (false, true) => ("does not support --replace", "import into a new database"),
+        _ => return Ok(()),
+    };
+    let message =
+        format!("nothing was imported: the image of {name} is from an earlier version, which {problem}");
+    Err(Failure::new(Code::Conflict, escape(&message))
+        .help(escape(&format!("run  temps databases update {name}  first, or {alternative}"))))
 }
 
 pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result<Code, Failure> {
@@ -298,6 +321,7 @@ mod tests {
             follow: true,
             allow_stale: true,
             check: false,
+            replace: false,
             skip: vec!["audit".to_owned()],
             row_security: Some("enforce".to_owned()),
             jobs: Some(2),

@@ -56,7 +56,7 @@ pub enum EnvCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Set variables from a .env file
+    /// Set variables from a .env file; asks before it overwrites other values
     #[command(
         after_help = "The file may use any syntax that dotenv, Docker Compose and the shell all interpret the same way:\n\n  \
         # a comment\n  LEVEL=debug               # and another\n  export NAME='Jo Doe'      # quotes are not part of the value\n  \
@@ -70,6 +70,8 @@ pub enum EnvCommand {
         file: PathBuf,
         #[command(flatten)]
         target: Target,
+        #[command(flatten)]
+        consent: ConfirmArgs,
     },
 }
 
@@ -89,7 +91,7 @@ pub(in crate::commands) async fn run(console: &mut Console, command: EnvCommand)
             }
             update(console, &target, BTreeMap::new(), keys).await
         }
-        EnvCommand::Import { file, target } => {
+        EnvCommand::Import { file, target, consent } => {
             let bytes = if file.as_os_str() == "-" {
                 console.screen.read_input()?
             } else {
@@ -99,8 +101,43 @@ pub(in crate::commands) async fn run(console: &mut Console, command: EnvCommand)
             };
             let variables =
                 parse_env_file(bytes).map_err(|e| Failure::usage(format!("{}{e}", file.display())))?;
+            confirm_overwrite(console, &target, &variables, consent).await?;
             update(console, &target, variables, Vec::new()).await
         }
+    }
+}
+
+/// Asks before a file replaces values, because the file may have been meant for another environment.
+async fn confirm_overwrite(
+    console: &mut Console,
+    target: &Target,
+    variables: &BTreeMap<String, String>,
+    consent: ConfirmArgs,
+) -> Result<(), Failure> {
+    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let subject = format!("{project} ({environment})");
+    let existing = fetch(console, ListVariablesRequest { project, environment, values: true }).await?;
+    let differing: Vec<_> = variables
+        .iter()
+        .filter(|(name, value)| existing.get(*name).is_some_and(|old| old != *value))
+        .map(|(name, _)| name.as_str())
+        .collect();
+    if differing.is_empty() {
+        return Ok(());
+    }
+    let question = format!("Overwrite {} in {subject} with the file's values?", differing.join(", "));
+    let mode = console.settings.confirm_mode(consent);
+    console.screen.confirm(&escape(&question), mode)
+}
+
+/// Returns an environment's variables, or none if it does not exist.
+async fn fetch(
+    console: &Console,
+    request: ListVariablesRequest,
+) -> Result<BTreeMap<String, String>, Failure> {
+    match console.client()?.send(&request, Api::list_variables).await {
+        Err(ClientError::NotFound { .. }) => Ok(BTreeMap::new()),
+        response => Ok(response?.variables),
     }
 }
 
@@ -212,11 +249,7 @@ async fn partition_existing(
         return Ok((Vec::new(), Vec::new()));
     }
     let (project, environment) = (request.project.clone(), request.environment.clone());
-    let list_request = ListVariablesRequest { project, environment, values: false };
-    let existing = match console.client()?.send(&list_request, Api::list_variables).await {
-        Err(ClientError::NotFound { .. }) => BTreeMap::new(),
-        response => response?.variables,
-    };
+    let existing = fetch(console, ListVariablesRequest { project, environment, values: false }).await?;
     Ok(request.remove.iter().cloned().partition(|name| existing.contains_key(name)))
 }
 

@@ -68,7 +68,7 @@ impl DatabaseEngine {
     #[must_use]
     pub fn program_revision(self) -> u32 {
         match self {
-            Self::Postgres | Self::Valkey => 1,
+            Self::Postgres | Self::Valkey => 2,
         }
     }
 

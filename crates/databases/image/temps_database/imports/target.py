@@ -1,7 +1,8 @@
 """Checks a dump, and loads it into the application's database, `app`.
 
 If `app` is empty and the dump can be split across transactions, it is loaded into a staging database that then replaces `app`.
-Otherwise, it is loaded directly into `app`, in one transaction.
+Otherwise, it is loaded directly into `app`, in one transaction. There its statements can drop or change what exists, so a database
+with tables needs the option `replace`.
 """
 
 import contextlib
@@ -16,6 +17,7 @@ from ..node import fetch_instructions
 from ..postgres import APP, query_column
 from ..processes import Failure, one_line
 from . import staging
+from .client import database_name, list_names
 from .dump import Dump
 from .loader import Loader
 from .names import quote
@@ -26,6 +28,12 @@ from .sessions import application
 from .state import Stage, State
 
 MAX_JOBS = 8
+# Lists the permanent tables and materialized views, except those of PostgreSQL and its extensions.
+TABLES = """
+    select c.oid::regclass::text from pg_class c
+    where c.oid >= 16384 and relkind in ('r', 'p', 'm') and relpersistence <> 't'
+        and not exists (select from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e')
+    order by 1"""
 
 
 class Target:
@@ -36,7 +44,11 @@ class Target:
         self.notes: list[str] = []
         self._row_security = options.get("row_security")
         self._may_load_in_place = not (options.get("check") or options.get("follow"))
+        self._may_replace = bool(options.get("replace"))
         self._extensions = fetch_instructions(PostgresCopy)["extensions"]
+        # An import that follows its source has a stricter rule of its own.
+        if not options.get("follow"):
+            self._protect_tables()
 
     def plan(self, dump: Dump) -> Plan:
         return Plan(dump, self._extensions, self.state.skip)
@@ -73,6 +85,8 @@ class Target:
         if self.is_staged(plan):
             self.load_staged(plan)
             return staging.swap(self.state)
+        # The application may have created tables during the upload.
+        self._protect_tables()
         try:
             self._load_in_place(plan)
         except Failure as failure:
@@ -82,6 +96,18 @@ class Target:
             # because it could have rejected a valid script whose statements depend on the data.
             first = str(failure)
             refuse([first, *(text for text in self.check(plan) if text.splitlines()[0] != first.splitlines()[0])])
+
+    def _protect_tables(self) -> None:
+        if self._may_replace:
+            return
+        with application(APP) as session:
+            session.execute("set search_path = pg_catalog")
+            tables = query_column(session, TABLES)
+        if tables:
+            raise Failure(
+                f"{database_name()} already has the tables {list_names(tables)}\n"
+                "import into a new database, or add --replace to let the dump drop or change them"
+            )
 
     def _load_in_place(self, plan: Plan) -> None:
         with self._open(plan) as session:

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..contract import ValkeyCopy
+from ..contract import ImportOptions, ValkeyCopy
 from ..imports.client import megabytes, progress, read_chunks, read_options, report
 from ..node import fetch_instructions
 from ..processes import EXIT_WITH_PARENT, RUN_DIR, VOLUME, Failure
@@ -30,11 +30,11 @@ def export() -> None:
 
 def import_file() -> None:
     options, instructions = read_options(), fetch_instructions(ValkeyCopy)
-    if unknown := [name for name, value in options.items() if value and name != "check"]:
+    if unknown := [name for name, value in options.items() if value and name not in ("check", "replace")]:
         raise Failure(f"--{unknown[0].replace('_', '-')} is only for PostgreSQL, and this database runs Valkey")
     primary = Server.local(instructions)
     if not options.get("check"):
-        _require_empty(primary)
+        _protect_keys(primary, options)
     with _work_file("import") as path:
         with path.open("wb") as file, progress("Uploading", lambda: megabytes(file.tell())):
             file.writelines(read_chunks())
@@ -43,18 +43,18 @@ def import_file() -> None:
             report("The file can be imported into an empty database.", {"imported": False})
             return
         with _staging_server(path) as staging:
-            _require_empty(primary)
+            _protect_keys(primary, options)
             try:
                 primary.call("FUNCTION", "RESTORE", staging.call("FUNCTION", "DUMP"), "REPLACE")
-                count = sum(_move_keys(instructions, int(name.removeprefix("db"))) for name in staging.info("keyspace"))
+                count = sum(_move_keys(instructions, int(name.removeprefix("db")), options) for name in staging.info("keyspace"))
             except Failure as error:
-                raise Failure(f"{error}\nsome keys may have been imported; run FLUSHALL before you try again") from None
+                raise Failure(f"{error}\nsome keys may have been imported; try again with --replace") from None
     report(f"Imported {count} {'key' if count == 1 else 'keys'}.", {"imported": True, "keys": count})
 
 
-def _require_empty(primary: Server) -> None:
-    if primary.info("keyspace"):
-        raise Failure("the database is not empty\nimport into a new database, or stop its applications and run FLUSHALL")
+def _protect_keys(primary: Server, options: ImportOptions) -> None:
+    if primary.info("keyspace") and not options.get("replace"):
+        raise Failure("the database is not empty\nimport into a new database, or add --replace to overwrite the keys that the file has")
 
 
 @contextlib.contextmanager
@@ -102,16 +102,17 @@ def _has_loaded(server: Server) -> bool:
         return False
 
 
-def _move_keys(instructions: ValkeyCopy, number: int) -> int:
+def _move_keys(instructions: ValkeyCopy, number: int, options: ImportOptions) -> int:
     """Moves the keys of one numbered database from the temporary server to the primary, and returns their count.
 
     Uses MIGRATE, which preserves expiry times and frees the memory of each key once it is sent.
     """
     staging = Server(2 * BATCH_SECONDS, unix_socket_path=STAGING_SOCKET, db=number)
     login, count, cursor = ("AUTH", instructions["access"]["passwords"][-1]), int(staging.call("DBSIZE")), 0
+    flags = (*login, "REPLACE") if options.get("replace") else login
     while True:
         cursor, keys = staging.call("SCAN", cursor, "COUNT", BATCH_KEYS)
         if keys:
-            staging.call("MIGRATE", "127.0.0.1", PORT, "", number, BATCH_SECONDS * 1000, *login, "KEYS", *keys)
+            staging.call("MIGRATE", "127.0.0.1", PORT, "", number, BATCH_SECONDS * 1000, *flags, "KEYS", *keys)
         if cursor == 0:
             return count
