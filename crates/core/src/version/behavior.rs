@@ -370,6 +370,12 @@ questions! {
         counts_engine_copies,
         /// Nodes report that an instance failed for lack of disk space, and such an instance is placed elsewhere.
         reports_exits_without_space,
+        /// A node that keeps the data of a removed container is removed only by force.
+        protects_kept_volumes,
+        /// Tokens, users and notification channels lose a project when it is deleted.
+        revokes_removed_projects,
+        /// A recovery drill does not start local processes.
+        isolates_drills,
         /// Any volume that is not in use can be adopted, also while the application's own volumes are lost.
         adopts_old_volumes,
         /// A removal first saves a database's last writes, and the database stays restorable for its retention period.
