@@ -14,10 +14,11 @@ use serde_json::json;
 use temps_core::databases::parameters::NEED_RESTART;
 use temps_core::model::DatabaseEngine;
 use temps_core::version::{DATABASES_FORMAT, FORMAT_0_16};
-use temps_wire::client::{Api, Client};
+use temps_project::Directory;
+use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
-    CreateDatabaseRequest, Database, DatabaseCopyRequest, DatabaseName, DatabaseOptions, DatabaseUrlRequest,
-    LinkDatabaseRequest, ListDatabasesResponse, ListProjectsRequest, RotateDatabaseRequest,
+    CreateDatabaseRequest, Database, DatabaseCopyRequest, DatabaseLink, DatabaseName, DatabaseOptions,
+    DatabaseUrlRequest, LinkDatabaseRequest, ListDatabasesResponse, RotateDatabaseRequest, StatusRequest,
     UnlinkDatabaseRequest, UpdateDatabaseRequest,
 };
 use temps_wire::wording::databases as wording;
@@ -25,6 +26,7 @@ use temps_wire::wording::databases as wording;
 use self::access::{describe_link, to_link};
 use self::args::{LinkArgs, WaitArgs, parse_time};
 use self::wait::{Goal, follow};
+use super::projects::declared;
 use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -77,14 +79,10 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             let link = to_link(console, &args)
                 .await?
                 .ok_or_else(|| Failure::usage("name the application with --for PROJECT"))?;
-            if !client.send(&ListProjectsRequest {}, Api::list_projects).await?.names.contains(&link.project)
-            {
-                console
-                    .screen
-                    .warn(&escape(&format!("there is no project {} yet; the link creates it", link.project)));
-            }
             let request = LinkDatabaseRequest { database, link: Some(link.clone()), replace: args.replace };
-            let no_change = client.send(&request, Api::link_database).await?.no_change;
+            let application = (link.project.as_str(), link.environment.as_str());
+            let no_change =
+                console.send_to_declared(application, &request, Api::link_database).await?.no_change;
             console.print_result(
                 &json!({ "database": request.database, "no_change": no_change }),
                 &describe_link(&fetch(&client, &request.database).await?, &link),
@@ -163,10 +161,14 @@ async fn create(
     let link = to_link(console, args).await?;
     // With `--replace`, link the application only after the new database is ready, so that it keeps using its
     // old URL until then. With `--detach` the command does not wait, so it links at once.
-    let links_later = args.replace && !wait.detach;
+    let links_later = match link.as_ref().filter(|_| args.replace && !wait.detach) {
+        Some(link) => has_application(&client, link).await?,
+        None => false,
+    };
     let request = CreateDatabaseRequest {
         link: link.clone().filter(|_| !links_later),
         replace: args.replace,
+        declared: Some(declared::names_in(&Directory::local(&console.cwd))),
         ..request
     };
     let changed = client.send(&request, Api::create_database).await?;
@@ -185,6 +187,15 @@ async fn create(
         console.screen.note(&describe_link(&database, link));
     }
     Ok(code)
+}
+
+async fn has_application(client: &Client, link: &DatabaseLink) -> Result<bool, Failure> {
+    let request = StatusRequest { project: link.project.clone(), environment: link.environment.clone() };
+    match client.send(&request, Api::status).await {
+        Ok(_) => Ok(true),
+        Err(ClientError::NotFound { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Creates a database and waits until it is ready. Does not print the database's details.

@@ -196,7 +196,8 @@ async fn update(
         remove,
     };
     let (removed, not_set) = partition_existing(console, &request).await?;
-    let no_change = console.client()?.send(&request, Api::set_variables).await?.no_change;
+    let place = (request.project.as_str(), request.environment.as_str());
+    let no_change = console.send_to_declared(place, &request, Api::set_variables).await?.no_change;
     let SetVariablesRequest { project, environment, set, .. } = request;
     for (name, value) in &set {
         warn_if_too_large(console, name, value);

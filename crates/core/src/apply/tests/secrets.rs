@@ -35,6 +35,7 @@ fn provided_values(cluster: &Cluster, deployment: DeploymentId) -> BTreeMap<Stri
 #[test]
 fn rejects_deployment_with_missing_secret() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     let error = cluster.write_err(deploy('a', spec_requiring(&["PASSWORD", "tls.key"])));
     assert!(error.contains("PASSWORD, tls.key") && error.contains("temps secrets set PASSWORD"), "{error}");
     cluster.write_ok(set_secrets(&[("PASSWORD", "one")], &[]));
@@ -49,6 +50,7 @@ fn rejects_deployment_with_missing_secret() {
 #[test]
 fn rollbacks_use_old_secret_value_until_it_is_retired() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(set_secrets(&[("PASSWORD", "one"), ("tls.key", "k1")], &[]));
     let first_id = cluster.succeed(deploy('a', spec()));
     cluster.write_ok(set_secrets(&[("PASSWORD", "two"), ("tls.key", "k2")], &[]));
@@ -79,6 +81,7 @@ fn removal_is_withdrawn_while_the_live_release_has_the_secret() {
         environment.secrets.values().map(|secret| (secret.value.0.clone(), secret.form)).collect()
     };
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop"]);
     cluster.write_ok(set_secrets(&[("KEY", "one"), ("tls.key", "two")], &[]));
     cluster.succeed(deploy('a', spec()));
     let before = secrets(&cluster);
