@@ -49,7 +49,7 @@ pub enum SecretsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Remove secrets, starting with the next deployment
+    /// Remove secrets, starting with the next deployment; until then, `withdraw` brings them back
     #[command(visible_alias = "remove")]
     #[command(arg = ConfirmArgs::ignored())]
     Rm {
@@ -59,10 +59,10 @@ pub enum SecretsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Discard a secret's new value that has not been deployed yet
+    /// Undo a change or the removal of a secret that has not been deployed yet
     #[command(
         after_help = "The secret gets the value with which the live release runs, or is removed if that release has none. Use this\n\
-        when a deployment has failed because the new value is wrong."
+        when a deployment has failed because the new value is wrong, or after `temps secrets rm` of the wrong secret."
     )]
     Withdraw {
         /// Names of the secrets
@@ -242,7 +242,7 @@ async fn withdraw_secrets(
     } else {
         let names = escape(&request.withdraw.join(", "));
         console.screen.print(&format!(
-            "Withdrew the new value of {names} in {}. The next deployment runs with what the live release has.", subject(&request)
+            "Withdrew the change of {names} in {}. The next deployment runs with what the live release has.", subject(&request)
         ))?;
     }
     Ok(Code::Success)
