@@ -1,5 +1,7 @@
 //! Validates container options. The same checks run when `temps.toml` is read and when a release is accepted.
 
+pub mod public_variables;
+
 use std::net::IpAddr;
 
 use crate::model::{BuildOptions, ContainerOptions, DEFAULT_CAPABILITIES, InjectedFiles, SAFE_CAPABILITIES};

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 
 pub use comparison::{Comparison, ValueChange};
 pub use deploy::{Deploy, GivenSettings};
+pub(crate) use harm::ROLLED_BACK;
 pub use harm::{Harm, OLDER_COMMIT, Scaling};
 
 use crate::apply::apply;
@@ -105,6 +106,10 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
         let change = harm::Change { state, actor, request, environment, from, to: &trial.release };
         comparison.removed.extend(change.discarded_data().map(|data| format!("the data in {}", data.path)));
         comparison.harms = change.harms();
+    }
+    if !trial.no_change {
+        let previous = environment.and_then(|e| newest_release(state, e));
+        comparison.harms.extend(harm::covered_code(request, previous.as_deref(), &trial.release));
     }
     Ok(Prepared { command, comparison: Ok(comparison) })
 }

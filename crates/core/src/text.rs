@@ -7,6 +7,7 @@ pub mod frozen;
 pub mod log_level;
 pub mod parse;
 pub mod summary;
+pub mod versions;
 
 use crate::model::Millis;
 

@@ -7,10 +7,6 @@ use crate::exit::Failure;
 use crate::job::DeployJob;
 use crate::screen::{ConfirmMode, Screen, escape};
 
-/// Common misspellings of `temps.toml`. `temps.toml.txt` occurs because some systems hide the last file
-/// extension.
-const MISSPELLED_FILE_NAMES: [&str; 4] = ["temps.toml.txt", "Temps.toml", "temps.tml", ".temps.toml"];
-
 /// Warns if the target project may be wrong. Returns whether the project is new.
 pub(crate) async fn check_target(
     screen: &mut Screen,
@@ -33,14 +29,8 @@ pub(crate) fn confirmation_prompt(job: &DeployJob) -> String {
     format!("Deploy {source}{} to {} (production)?", name_note.unwrap_or_default(), job.project)
 }
 
-/// Warns if the project in `temps.toml` differs from the project on the command line, or if the file's name
-/// is misspelled.
+/// Warns if the project in `temps.toml` differs from the project on the command line.
 pub fn warn_about_project_file(screen: &mut Screen, job: &DeployJob) {
-    let misspelled_name = MISSPELLED_FILE_NAMES.iter().find(|name| job.directory.has_file(name));
-    if let (Some(misspelled_name), Some(path)) = (misspelled_name, &job.missing_file_path) {
-        let path = escape(&path.display().to_string());
-        screen.warn(&format!("{misspelled_name} is ignored: rename it to {path}"));
-    }
     if let Some(other_name) = conflicting_name(job) {
         let other_name = escape(other_name);
         screen.warn(&format!(

@@ -17,6 +17,19 @@ use crate::versions;
 
 pub use temps_project::file::PRODUCTION;
 
+/// Common misspellings of `temps.toml`. `temps.toml.txt` occurs because some systems hide the last file
+/// extension.
+const MISSPELLED_FILE_NAMES: [&str; 8] = [
+    "temps.toml.txt",
+    "Temps.toml",
+    "TEMPS.toml",
+    "temps.TOML",
+    "TEMPS.TOML",
+    "temps.tml",
+    "temps.toml.toml",
+    ".temps.toml",
+];
+
 /// The source, configuration and target of a deployment.
 #[derive(Debug)]
 pub struct DeployJob {
@@ -131,6 +144,9 @@ impl DeployJob {
             detected.concurrency = detected.concurrency.filter(|_| self.has_overload_defaults);
             frameworks::apply_detected_settings(detected, &mut self.file);
         }
+        if let Some(origin) = &mut self.file.spec.origin {
+            plan.describe_in(origin, &self.file.build);
+        }
         Ok(plan)
     }
 
@@ -149,14 +165,22 @@ impl DeployJob {
 }
 
 /// Loads the directory's `temps.toml`. If the file does not exist, returns the defaults and the path where it
-/// was expected.
+/// was expected. Fails if the file has a misspelled name, because the defaults have no password and no volumes.
 pub fn load_project_file(
     directory: &Directory,
     section: &str,
 ) -> Result<(ProjectFile, Option<PathBuf>), Failure> {
     match file::load(directory, section) {
         Ok(file) => Ok((file, None)),
-        Err(FileError::Missing { path }) => Ok((ProjectFile::default(), Some(path))),
+        Err(FileError::Missing { path }) => {
+            match MISSPELLED_FILE_NAMES.iter().find(|name| directory.has_file(name)) {
+                Some(name) => Err(Failure::usage(format!(
+                    "the settings in {name} would be ignored, so nothing was deployed"
+                ))
+                .help(format!("rename {name} to {}", file::NAME))),
+                None => Ok((ProjectFile::default(), Some(path))),
+            }
+        }
         Err(error) => Err(Failure::usage(error)),
     }
 }

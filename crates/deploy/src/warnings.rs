@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use temps_core::containers::public_variables::is_inlined;
 use temps_core::model::{PREVIEW_ENVIRONMENT, Spec};
 use temps_project::build_plan::BuildPlan;
 use temps_project::dockerfile::Dockerfile;
-use temps_project::file::Language;
 use temps_project::frameworks;
 use temps_project::needs::{self, NOT_EXAMINED, NeedsInput, Report};
 use temps_wire::client::Client;
@@ -47,6 +47,7 @@ pub async fn warn_before_build(
     // Pass only plain variables, not secrets. The warnings suggest turning a variable into a build argument,
     // which would expose a secret to anyone who has the image.
     warn_about_unused_settings(screen, variables, job, plan);
+    warn_about_public_secrets(screen, &secrets, job);
     let input = NeedsInput { file: &job.file, plan, context: &job.directory, cluster_variables };
     let Report { needs, is_abandoned, .. } = needs::find(&job.application_directory, input);
     if is_abandoned {
@@ -81,6 +82,18 @@ async fn fetch_variable_names(
         }
     }
     Some(names)
+}
+
+/// Warns about secrets that are named like public variables. A build does not get them, because pages are public.
+fn warn_about_public_secrets(screen: &mut Screen, secrets: &BTreeSet<String>, job: &DeployJob) {
+    let options = &job.file.build.options;
+    let is_read = job.file.spec.origin.as_ref().is_some_and(|origin| origin.reads_public_variables);
+    let is_passed = |name: &String| options.secrets.contains(name) || options.args.contains_key(name);
+    for name in secrets.iter().filter(|name| is_read && is_inlined(name) && !is_passed(name)) {
+        screen.warn(&format!(
+            "{name} is a secret, so it is left out of the built pages. If every visitor may read it, remove the secret and use `temps env set`"
+        ));
+    }
 }
 
 /// Warns about settings that have no effect, and suggests alternatives.
@@ -130,24 +143,13 @@ fn warn_about_unused_settings(
             let arguments = Dockerfile::parse(&inputs.dockerfile, None).arguments;
             let mut unset_args: Vec<&str> =
                 arguments.iter().map(String::as_str).filter(|name| names.contains(*name)).collect();
-            unset_args.retain(|name| !optional_secrets.contains(*name));
+            unset_args.retain(|name| !optional_secrets.contains(*name) && !is_inlined(name));
             if !unset_args.is_empty() {
                 let (first_name, name_list) = (unset_args[0], unset_args.join(", "));
                 screen.warn(&format!(
                     "{} uses {name_list}, but variables are only set at run time, not during builds. Set the value in \
                      the [build] section of temps.toml: `args = {{ {first_name} = \"…\" }}`",
                     escape(dockerfile)
-                ));
-            }
-        }
-        BuildPlan::Image { generated: Some(detected), .. } if detected.language == Language::Node => {
-            names.retain(|name| !options.secrets.contains(name));
-            let unset_variables: Vec<&str> =
-                names.iter().filter(|name| frameworks::is_inlined(name)).map(String::as_str).collect();
-            if !unset_variables.is_empty() {
-                screen.warn(&format!(
-                    "{} will be missing from the built pages, because variables are not set during builds. Set each value in .env.production, or add it to `args` under [build] in temps.toml",
-                    unset_variables.join(", ")
                 ));
             }
         }

@@ -8,7 +8,6 @@ mod queue;
 mod skip;
 mod tags;
 mod tree;
-mod version;
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use temps_core::model::{Artifact, ArtifactKind, RuntimeKind, Source};
+use temps_core::containers::public_variables::{SCRIPT_ARGUMENT, is_inlined};
+use temps_core::model::{Artifact, ArtifactKind, Origin, RuntimeKind, Source};
 
 use crate::bundle::{Bundle, BundleError, PackPlan};
 use crate::detect::{self, DetectInput, DetectedProject};
 use crate::dockerfile::Dockerfile;
 use crate::file::{BuildRules, Builder, DOCKERFILE, FileError, Language, ProjectFile};
-use crate::{Directory, ProjectError, context, dockerfile, frameworks};
+use crate::{Directory, ProjectError, context, dockerfile, frameworks, git};
 
 /// The runtimes available in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,6 +92,17 @@ impl BuildPlan {
             } => Ok(PackPlan::with_generated_dockerfile(directory, dockerfile, text, excludes)?
                 .naming(output_path(build))),
         }
+    }
+
+    /// Records what the cluster must know about the Dockerfile.
+    pub fn describe_in(&self, origin: &mut Origin, build: &BuildRules) {
+        let BuildPlan::Image { generated, inputs, .. } = self else { return };
+        let text = generated.as_ref().map_or(&inputs.dockerfile, |detected| &detected.dockerfile);
+        let file =
+            Dockerfile::parse_with_arguments(text, build.options.target.as_deref(), &build.options.args);
+        origin.code_directory = file.image.code_directory().map(git::sanitize);
+        origin.reads_public_variables =
+            file.arguments.iter().any(|name| name == SCRIPT_ARGUMENT || is_inlined(name));
     }
 
     /// Returns the deployment source to send to the cluster.

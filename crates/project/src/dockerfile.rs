@@ -4,6 +4,9 @@ pub mod engine_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use temps_core::container_data::is_within;
+
+use crate::detect::nginx::DOCUMENT_ROOT;
 use crate::pattern::{find_all, is_match};
 use crate::{Directory, text_file};
 
@@ -133,6 +136,24 @@ impl Dockerfile {
             }
             _ => {}
         }
+    }
+}
+
+impl Stage {
+    /// Returns the directory that has the application's code: the working directory if files are copied there, or
+    /// else the directory that gets the whole build context or a static site.
+    pub(crate) fn code_directory(&self) -> Option<&str> {
+        let copies = || self.copies.iter().filter(|copy| !copy.target.is_empty());
+        let directory = &self.working_dir;
+        let is_filled =
+            |copy: &CopiedPath| is_within(&copy.target, directory) || is_within(directory, &copy.target);
+        if !directory.is_empty() && copies().any(is_filled) {
+            return Some(directory);
+        }
+        let is_code = |copy: &&CopiedPath| {
+            copy.source.is_empty() && !copy.is_from_stage || copy.target == DOCUMENT_ROOT
+        };
+        copies().rfind(is_code).map(|copy| copy.target.as_str())
     }
 }
 

@@ -53,22 +53,6 @@ pub fn nextjs_warning(directory: &Directory, dockerfile: &str, text: &str) -> Op
     ])
 }
 
-/// Returns whether tools such as Vite inline a variable with this name into the built pages.
-#[must_use]
-pub fn is_inlined(name: &str) -> bool {
-    const PREFIXES: [&str; 8] = [
-        "VITE_",
-        "NEXT_PUBLIC_",
-        "NUXT_PUBLIC_",
-        "REACT_APP_",
-        "VUE_APP_",
-        "GATSBY_",
-        "PUBLIC_",
-        "EXPO_PUBLIC_",
-    ];
-    PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-}
-
 pub(crate) fn without_comments(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with('#')).collect::<Vec<_>>().join("\n")
 }

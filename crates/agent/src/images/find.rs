@@ -67,14 +67,29 @@ pub(super) enum ImageReference<'a> {
     Tag { repository: &'a str, tag: &'a str },
 }
 
+/// How new the image of a tag must be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    /// Does not ask the registry.
+    Local,
+    /// Asks the registry, and uses any local image if that fails.
+    Refresh,
+    /// Asks the registry, and does not use an earlier copy from it.
+    Current,
+}
+
 impl ImageManager {
-    /// Resolves an image reference. With `pull`, tries the registry first and falls back to the local image.
-    /// An image referenced by digest is never pulled if it exists locally.
+    /// Resolves an image reference. With `pull`, tries the registry first, and falls back only to a local image
+    /// that did not come from there. An image referenced by digest is never pulled if it exists locally.
     ///
     /// # Errors
     /// See [`FindError`].
     pub async fn find(&self, reference: &str, pull: bool) -> Result<FoundImage, FindError> {
-        let mut image = self.resolve(reference, pull).await?;
+        self.find_with(reference, if pull { Lookup::Current } else { Lookup::Local }).await
+    }
+
+    pub(super) async fn find_with(&self, reference: &str, lookup: Lookup) -> Result<FoundImage, FindError> {
+        let mut image = self.resolve(reference, lookup).await?;
         if image.named
             && let Err(reason) = self.fetch_skipped_layers(&image.id).await?
         {
@@ -85,7 +100,8 @@ impl ImageManager {
         Ok(image)
     }
 
-    async fn resolve(&self, reference: &str, pull: bool) -> Result<FoundImage, FindError> {
+    async fn resolve(&self, reference: &str, lookup: Lookup) -> Result<FoundImage, FindError> {
+        let pull = lookup != Lookup::Local;
         let parsed_reference =
             parse_reference(reference).ok_or_else(|| FindError::InvalidReference(reference.to_owned()))?;
         self.repair(FailedPulls::Skip).await?;
@@ -127,6 +143,12 @@ impl ImageManager {
                 FoundImage::from_inspect(&image).ok_or_else(missing_after_pull_error)
             }
             (Err(reason), Some(image)) => {
+                if lookup == Lookup::Current && self.came_from_registry(repository, &full_name).await? {
+                    return Err(FindError::NotFound(format!(
+                        "its copy of {reference} may be outdated; to deploy that copy anyway, name the image {}. The tag could not be pulled: {reason}",
+                        image.id
+                    )));
+                }
                 let warning = format!(
                     "{reference} could not be pulled ({reason}); using this node's local image {}",
                     image.id

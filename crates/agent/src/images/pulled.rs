@@ -18,7 +18,7 @@ use temps_ledger::wall_clock;
 use tokio::sync::Mutex;
 
 use super::ImageManager;
-use super::find::{FindError, has_name};
+use super::find::{FindError, Lookup, has_name};
 use crate::files;
 use crate::runtime::docker::EngineError;
 
@@ -154,6 +154,20 @@ impl ImageManager {
         self.pulled_images.save(&records);
     }
 
+    /// Whether the local image with this tag was pulled from `repository`, or pushed to it.
+    pub(super) async fn came_from_registry(&self, repository: &str, tag: &str) -> Result<bool, EngineError> {
+        let Some(ImageInspect { id: Some(id), repo_digests, .. }) = self.inspect(tag).await? else {
+            return Ok(false);
+        };
+        // The containerd image store gives every image its own ID as a digest, so there only the record tells.
+        let is_from_registry = |digest: &String| {
+            last_component(repository_of(digest)) == last_component(repository) && !digest.ends_with(&id)
+        };
+        let records = self.pulled_images.records.lock().await;
+        Ok(repo_digests.iter().flatten().any(is_from_registry)
+            || records.iter().any(|pull| pull.has_name(tag) && pull.id == id))
+    }
+
     /// Tags the base images of a finished build in the engine, so that the next build needs no registry. This
     /// is needed because BuildKit does not tag the images that it pulls. `was_refreshed` is set if the build
     /// checked the registry for newer images.
@@ -178,7 +192,7 @@ impl ImageManager {
                 return Ok(());
             }
         }
-        self.find(reference, true).await?;
+        self.find_with(reference, Lookup::Refresh).await?;
         let mut records = self.pulled_images.records.lock().await;
         for pull in records.iter_mut().filter(|pull| pull.has_name(reference)) {
             pull.is_base = true;

@@ -36,14 +36,14 @@ async fn pulls_image_on_local_node_first() {
 }
 
 #[tokio::test]
-async fn skips_pull_on_other_nodes_once_registry_has_responded() {
+async fn only_a_node_with_the_image_pulls_once_registry_has_responded() {
     let cluster = Cluster::start(3).await.with_containers().await;
     cluster.nodes[0].engine.set_error(FindImageError::NotFound("no such image".to_owned()));
     cluster.nodes[1].engine.set_error(FindImageError::Unavailable("the engine does not answer".to_owned()));
     cluster.nodes[2].engine.set_image(IMAGE_ID, "");
     let response = resolve_image(&cluster, "app:1.2").await.unwrap();
     assert_eq!((response.node, response.node_name.as_str(), response.warning.as_str()), (3, "node-3", ""));
-    assert_eq!(pull_flags_by_node(&cluster), [[true], [false], [false]]);
+    assert_eq!(pull_flags_by_node(&cluster), [vec![true], vec![false], vec![false, true]]);
 }
 
 #[tokio::test]

@@ -63,8 +63,8 @@ pub(super) fn spec(spec: &Spec, format: LogFormat) -> Result<(), Rejection> {
     if let Some(commit) = &spec.commit {
         self::check_commit(commit)?;
     }
-    if let Some(Origin { project, repository, directory, .. }) = spec.origin.as_deref()
-        && ![project, repository, directory].into_iter().flatten().all(is_short_text)
+    if let Some(Origin { project, repository, directory, code_directory, .. }) = spec.origin.as_deref()
+        && ![project, repository, directory, code_directory].into_iter().flatten().all(is_short_text)
     {
         return Err(invalid(format!(
             "each part of a release's origin must be at most {MAX_COMMIT_CHARS} characters"

@@ -4,7 +4,8 @@
 use super::{List, Owner, ProblemKind as Kind};
 use crate::model::{Deployment, Environment};
 use crate::nodes::drain::display_name;
-use crate::rollout::values::is_database_url;
+use crate::releasing::ROLLED_BACK;
+use crate::rollout::values::{is_database_url, was_rolled_back};
 
 pub(super) fn add(list: &mut List<'_>, environment: &Environment) {
     let state = list.state;
@@ -36,6 +37,12 @@ pub(super) fn add(list: &mut List<'_>, environment: &Environment) {
         live.id,
         names.join(", ")
     );
-    list.add(Kind::ValueNotApplied, (owner, &name), text, format!("temps restart {flags}"))
+    let is_refused = |name: &&&str| {
+        let secret = environment.secrets.get(**name).map(|secret| &secret.value);
+        was_rolled_back(state, environment, name, secret.or(environment.variables.get(**name)))
+    };
+    let accept: String =
+        names.iter().filter(is_refused).flat_map(|name| [" --accept ", ROLLED_BACK, name]).collect();
+    list.add(Kind::ValueNotApplied, (owner, &name), text, format!("temps restart {flags}{accept}"))
         .step("To apply it");
 }

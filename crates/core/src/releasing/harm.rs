@@ -7,8 +7,12 @@ use super::{Deploy, Intent, Request};
 use crate::container_data::{self, is_disposable, is_within};
 use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source, UnsavedData};
 use crate::nodes::outage;
+use crate::rollout::values;
+use crate::text::versions::is_lower_version;
 
 pub const OLDER_COMMIT: &str = "older-commit";
+/// The start of the name of the harm that brings back a value. The name of the variable follows.
+pub(crate) const ROLLED_BACK: &str = "rolled-back:";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Harm {
@@ -85,9 +89,9 @@ impl Change<'_> {
         let mut findings = Vec::new();
         // A rollback goes back in code on purpose.
         if !matches!(self.request.intent, Intent::Rollback { .. }) {
-            findings.extend(
-                self.other_application().or_else(|| self.older_commit()).or_else(|| self.dropped_commit()),
-            );
+            let older_code = || self.older_commit().or_else(|| self.lower_version());
+            findings.extend(self.other_application().or_else(older_code).or_else(|| self.dropped_commit()));
+            findings.extend(self.rolled_back_values());
         }
         findings.extend(self.opened_access());
         findings.extend(self.lost_addresses());
@@ -159,6 +163,39 @@ impl Change<'_> {
                 live.summary()
             );
             (OLDER_COMMIT.to_owned(), text)
+        })
+    }
+
+    /// Finds a backport, whose commit is newer than the live one although its code is older.
+    fn lower_version(&self) -> Option<Finding> {
+        let (live, new) = (self.from.spec.commit.as_ref()?, self.to.spec.commit.as_ref()?);
+        let has_live_code = new.hash == live.hash || new.follows(live);
+        let is_lower = is_lower_version(&new.reference, &live.reference) && !has_live_code;
+        (is_lower && self.to.spec.preview.is_none() && !self.is_repair()).then(|| {
+            let text = format!(
+                "This would downgrade {}: {} is a lower version than {}, which is deployed.",
+                self.request.environment, new.reference, live.reference
+            );
+            ("lower-version".to_owned(), text)
+        })
+    }
+
+    /// Finds changes of variables and secrets that somebody has rolled back, but that are still set.
+    fn rolled_back_values(&self) -> impl Iterator<Item = Finding> {
+        let (state, from, to) = (self.state, self.from, self.to);
+        let returns = move |name: &String| {
+            // A value in `temps.toml` comes and goes with the code, and a database's URL with its link.
+            let owner = if to.value(name).is_some() { to } else { from };
+            let is_set_elsewhere = owner.value(name).is_some_and(|value| {
+                owner.spec.variables.get(name) == Some(value) || values::is_database_url(state, value)
+            });
+            !is_set_elsewhere && values::was_rolled_back(state, self.environment, name, to.value(name))
+        };
+        values::changed_names(from, to).into_iter().filter(returns).map(|name| {
+            let text = format!(
+                "This would repeat the change of {name} that was rolled back. If that change was wrong, correct it with `temps env` or `temps secrets`."
+            );
+            (format!("{ROLLED_BACK}{name}"), text)
         })
     }
 
@@ -261,6 +298,28 @@ impl Change<'_> {
             )
         })
     }
+}
+
+/// Finds volumes that would hide the code of a built image. `previous` has had its own accepted.
+pub(super) fn covered_code(request: &Request, previous: Option<&Release>, to: &Release) -> Vec<Harm> {
+    let findings = |release: &Release| -> Vec<Finding> {
+        let origin = release.spec.origin.as_ref().filter(|_| matches!(release.source, Source::Build { .. }));
+        let Some(code) = origin.and_then(|origin| origin.code_directory.as_ref()) else { return Vec::new() };
+        let volumes = release.spec.volumes.iter().filter(|(_, path)| is_within(code, path));
+        let finding = |(name, path)| {
+            let text = format!(
+                "This would hide the code in {code} under the volume {name}, so every later release would run the code of the first. Mount a directory that has only data, such as {code}/data, in place of {path}."
+            );
+            (format!("cover-code:{name}"), text)
+        };
+        volumes.map(finding).collect()
+    };
+    if matches!(request.intent, Intent::Rollback { .. }) {
+        return Vec::new();
+    }
+    let known = previous.map(findings).unwrap_or_default();
+    let new = findings(to).into_iter().filter(|(name, _)| known.iter().all(|(other, _)| other != name));
+    new.map(|finding| Harm::new(finding, &request.accepted)).collect()
 }
 
 fn discard(data: &UnsavedData) -> Finding {

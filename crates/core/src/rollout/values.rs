@@ -19,6 +19,26 @@ pub fn changed_names(from: &Release, to: &Release) -> Vec<String> {
     names.cloned().collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// Whether somebody has rolled back or cancelled a release in which `name` had `value`, or lacked one, and no deployment has
+/// taken effect since.
+pub(crate) fn was_rolled_back(
+    state: &ClusterState,
+    environment: &Environment,
+    name: &str,
+    value: Option<&Redacted>,
+) -> bool {
+    let previous = state.deployments_of(environment.id).skip(1).map(|d| Some(d.to)).chain([None]);
+    let recent = state
+        .deployments_of(environment.id)
+        .zip(previous)
+        .take_while(|(d, _)| d.is_rollback() || !d.took_effect());
+    let mut undone = recent.flat_map(|(d, previous)| {
+        // A rollback replaces the live release, and also the deployment that was still in progress.
+        if d.is_rollback() { [d.from, previous] } else { [d.cancelled_by.as_ref().map(|_| d.to), None] }
+    });
+    undone.any(|id| state.release(id).is_some_and(|release| release.value(name) == value))
+}
+
 /// Returns the database links and rotated secrets that an automatic rollback from `failed` to `to` must carry
 /// over.
 pub(crate) fn to_keep(

@@ -50,10 +50,19 @@ impl Feature {
     fn scan_source(&mut self, source: &Source) {
         match source {
             Source::Build { options, context: _, dockerfile: _, timeout: _ } => {
-                let BuildOptions { args: _, target: _, secrets: _, pull: _, rebuild, last_rebuild } = options;
+                let BuildOptions {
+                    args: _,
+                    target: _,
+                    secrets: _,
+                    pull: _,
+                    rebuild,
+                    last_rebuild,
+                    public_variables,
+                } = options;
                 self.consider([
                     (!options.is_none(), PREVIEWS_FORMAT, "an option in [build]"),
                     (*rebuild || last_rebuild.is_some(), FORMAT_0_17, "--rebuild"),
+                    (!public_variables.is_empty(), FORMAT_0_18, "a public variable in a build"),
                 ]);
             }
             Source::Bundle { bundle: _ } | Source::Image { reference: _, id: _, node: _ } => {}

@@ -1,5 +1,8 @@
 //! What single requests keep, refuse and report.
 
+mod builds;
+mod values;
+
 use temps_core::command::{Command, Lifecycle, Rejection, Resource};
 use temps_core::model::{
     Commit, DeploymentId, NodeId, Origin, Phase, Redacted, Release, RotatedSecrets, Spec, UnsavedData,
@@ -52,7 +55,10 @@ fn commit(number: u64, time: u64, branch: &str) -> Spec {
 fn from(project: Option<&str>, repository: Option<&str>, directory: Option<&str>) -> Spec {
     let [project, repository, directory] =
         [project, repository, directory].map(|text| text.map(str::to_owned));
-    with(|spec| spec.origin = Some(Box::new(Origin { has_file: true, project, repository, directory })))
+    with(|spec| {
+        spec.origin =
+            Some(Box::new(Origin { has_file: true, project, repository, directory, ..Origin::default() }))
+    })
 }
 
 impl World {
@@ -173,6 +179,12 @@ fn request_is_refused_for_each_harm_and_for_nothing_else() {
         (commit(5, 50, "main"), sibling("Bob"), &["drop-commit:5555555"]),
         (commit(5, 50, "main"), sibling(""), &[]),
         (commit(5, 50, "feature"), commit(2, 20, "main"), &[]),
+        (commit(5, 50, "v2.0"), commit(8, 80, "v1.9.1"), &["lower-version"]),
+        (commit(5, 50, "v2"), commit(2, 20, "v1"), &["lower-version"]),
+        (commit(5, 50, "release-2.0"), commit(8, 80, "release-1.0"), &["lower-version"]),
+        (commit(5, 50, "v1.9"), commit(8, 80, "v1.10"), &[]),
+        (commit(5, 50, "v20.0"), commit(6, 60, "v2.1"), &[]),
+        (commit(5, 50, "fix-123"), commit(8, 80, "fix-45"), &[]),
         (from(Some("shop"), None, None), from(Some("blog"), None, None), &["other-application"]),
         (from(Some("blog"), None, None), from(Some("blog"), None, None), &[]),
         (from(None, Some("a"), Some("")), from(None, Some("b"), Some("")), &["other-application"]),

@@ -6,11 +6,11 @@
 use std::cmp::Ordering;
 use std::path::Path;
 
+use temps_core::text::versions::compare_versions;
 use temps_deploy::PastDeployment;
 use temps_project::git;
 
 use super::tree::object_text;
-use super::version::compare_versions;
 use super::{is_ancestor, short_name};
 use crate::protocol::RefUpdate;
 

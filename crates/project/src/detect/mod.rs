@@ -10,7 +10,7 @@ mod input;
 mod java;
 mod layers;
 pub(crate) mod next;
-mod nginx;
+pub(crate) mod nginx;
 mod node;
 mod php;
 mod procfile;

@@ -1,6 +1,6 @@
 //! Generates the nginx configuration for static sites: cache headers, 404 responses and client-side routes.
 
-pub(super) const DOCUMENT_ROOT: &str = "/usr/share/nginx/html";
+pub(crate) const DOCUMENT_ROOT: &str = "/usr/share/nginx/html";
 /// File extensions of scripts, styles, fonts, images, media and downloads. A path with one of these
 /// extensions is never a client-side route.
 const ASSET_EXTENSIONS: &str = "[cm]?js|css|map|wasm|woff2?|[ot]tf|eot|a?png|jpe?g|gif|svgz?|webp|avif|ico|bmp|jxl|tiff?|\

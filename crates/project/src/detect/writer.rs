@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use temps_core::containers::public_variables::SCRIPT_ARGUMENT;
 use temps_core::names::{is_secret_name, is_variable_name};
 
 use super::{DetectInput, PORT};
@@ -37,6 +38,8 @@ pub(super) struct DockerfileWriter {
     args_declared: bool,
     /// Whether build steps run as [`USER_ID`]. If so, that user must own the mounted secrets.
     is_unprivileged: bool,
+    /// Whether the steps of the current stage export the public variables.
+    has_public_variables: bool,
 }
 
 impl DockerfileWriter {
@@ -59,6 +62,7 @@ impl DockerfileWriter {
             volumes: input.file.spec.volumes.values().filter(|path| is_safe_path(path)).cloned().collect(),
             args_declared: false,
             is_unprivileged: false,
+            has_public_variables: false,
         }
     }
 
@@ -71,7 +75,7 @@ impl DockerfileWriter {
     /// Starts a new stage, optionally named.
     pub(super) fn from(&mut self, image: &str, name: Option<&str>) -> &mut Self {
         self.text.push('\n');
-        (self.args_declared, self.is_unprivileged) = (false, false);
+        (self.args_declared, self.is_unprivileged, self.has_public_variables) = (false, false, false);
         match name {
             Some(name) => self.line(format!("FROM {image} AS {name}")),
             None => self.line(format!("FROM {image}")),
@@ -110,6 +114,13 @@ impl DockerfileWriter {
         self.line(format!("COPY {} {destination}", names.join(" ")))
     }
 
+    /// Gives the stage's remaining steps the variables that JavaScript tools write into pages. Call it after the
+    /// installation of packages, so that a changed value does not repeat that.
+    pub(super) fn use_public_variables(&mut self) -> &mut Self {
+        self.has_public_variables = true;
+        self.line(format!("ARG {SCRIPT_ARGUMENT}"))
+    }
+
     /// Adds an install or build step, which receives the build arguments and secrets as environment
     /// variables.
     pub(super) fn step(&mut self, command: impl AsRef<str>) -> &mut Self {
@@ -129,7 +140,8 @@ impl DockerfileWriter {
             self.secrets.iter().filter(|name| is_variable_name(name)).map(|name| export_secret(name));
         let mounts: String = cache_mounts.chain(secrets).collect();
         let command = command.as_ref();
-        let script = format!("{}{command}", exports.collect::<String>());
+        let public = self.has_public_variables.then(|| format!("eval \"${SCRIPT_ARGUMENT}\"; "));
+        let script = format!("{}{command}", public.into_iter().chain(exports).collect::<String>());
         // The Dockerfile parser would take these for the end of the instruction, a here-document or an option.
         if command.contains(char::is_control)
             || command.contains("<<")

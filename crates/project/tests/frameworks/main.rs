@@ -5,6 +5,7 @@
 mod commands;
 mod inputs;
 mod nginx;
+mod origin;
 mod servers;
 mod steps;
 mod workspaces;

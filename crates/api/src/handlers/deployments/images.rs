@@ -37,7 +37,7 @@ pub(crate) async fn resolve_image(
     validate::check_image_reference(&reference)?;
     let state = context.ledger.state();
     let mut errors = Vec::new();
-    // Once one node has queried the registry, the other nodes do not need to pull.
+    // Once one node has queried the registry, only a node that has the image needs to pull.
     let mut should_pull = true;
     let hide_if_forbidden = |image: ResolvedImage| {
         let is_in_visible_release =
@@ -59,9 +59,13 @@ pub(crate) async fn resolve_image(
         return Ok(to_response(&state, context.ledger.node(), &reference, image));
     }
     for node in context.live_peers(&state).filter(|node| node.facts.runtime == Some(RuntimeKind::Docker)) {
-        let peer_result = with_timeout(should_pull, find_on_peer(context, node, &reference, should_pull))
-            .await
-            .and_then(hide_if_forbidden);
+        let find = |pull| with_timeout(pull, find_on_peer(context, node, &reference, pull));
+        let peer_result = match find(should_pull).await {
+            // The node's image may be an outdated copy.
+            Ok(_) if !should_pull => find(true).await,
+            result => result,
+        };
+        let peer_result = peer_result.and_then(hide_if_forbidden);
         if let Some(image) = handle_lookup_result(peer_result, &node.name, &mut should_pull, &mut errors) {
             return Ok(to_response(&state, node.id, &reference, image));
         }
@@ -71,7 +75,7 @@ pub(crate) async fn resolve_image(
             .to_owned()
     } else {
         let errors = errors.join("; ");
-        format!("no node has the image {reference} ({errors}); {}, then try again", advice(&errors))
+        format!("no node can provide the image {reference} ({errors}); {}, then try again", advice(&errors))
     })))
 }
 

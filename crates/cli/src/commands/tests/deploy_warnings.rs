@@ -83,16 +83,14 @@ async fn prints_url_after_deploy() {
 #[tokio::test]
 async fn warns_about_ignored_variables_and_ports() {
     let docker_user = user_with_runtime("docker").await;
-    docker_user.cluster().variables = [("PUBLIC_API".to_owned(), "https://api.test".to_owned())].into();
-    docker_user.write_file("Dockerfile", "FROM busybox\nARG PUBLIC_API\nARG OTHER\n");
+    docker_user.cluster().variables =
+        ["API", "PUBLIC_API"].map(|name| (name.to_owned(), "https://api.test".to_owned())).into();
+    docker_user.write_file("Dockerfile", "FROM busybox\nARG API\nARG PUBLIC_API\nARG OTHER\n");
     docker_user.write_file("temps.toml", "[env]\nPORT = \"3000\"\n");
     let output = docker_user.run("deploy my-app -y").await;
     assert_eq!(output.code, 0, "{output:?}");
     let (warnings, _) = output.stderr.split_once("Packed ").unwrap();
-    assert!(
-        warnings.contains("Dockerfile uses PUBLIC_API, but variables are only set at run time"),
-        "{output:?}"
-    );
+    assert!(warnings.contains("Dockerfile uses API, but variables are only set at run time"), "{output:?}");
     assert!(warnings.contains("`port = 3000` under [processes.web]"), "{output:?}");
     assert!(!warnings.contains("OTHER"), "{output:?}");
 
@@ -172,10 +170,7 @@ async fn accepts_temps_toml_with_windows_encodings() {
     docker_user.write_file("Dockerfile", "FROM busybox\n");
     docker_user.write_file("temps.toml.txt", plain_toml);
     let output = docker_user.run("deploy my-app . --dry-run").await;
-    assert!(
-        first_line(&output.stderr).starts_with("warning: temps.toml.txt is ignored: rename it to "),
-        "{output:?}"
-    );
+    assert!(output.code == 2 && output.stderr.contains("rename temps.toml.txt to temps.toml"), "{output:?}");
 }
 
 #[tokio::test]

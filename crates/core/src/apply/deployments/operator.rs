@@ -8,6 +8,7 @@ use crate::apply::projects::previews;
 use crate::apply::projects::secrets;
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{Outcome, Rejection, Resource};
+use crate::containers::public_variables;
 use crate::derived::{self, Site};
 use crate::legacy::defaults::{self, Target};
 use crate::model::{
@@ -139,6 +140,7 @@ impl ApplyContext<'_> {
         );
         let layers = self.config_layers(project, environment, spec);
         let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
+        let source = &public_variables::add_to(source, &spec, &layers);
         let target = Target { project, environment, is_preview: spec.preview.is_some() };
         if defaults::fills_route_defaults(self.state, self.format, target) {
             spec.routes.options.fill_defaults();

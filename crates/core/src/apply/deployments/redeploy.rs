@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::apply::projects::{previews, secrets};
 use crate::apply::{ApplyContext, ApplyResult, invalid, not_found, validate};
 use crate::command::{Outcome, Rejection, Resource};
+use crate::containers::public_variables;
 use crate::derived::Site;
 use crate::model::{
     Artifact, DeploymentId, DeploymentKind, Phase, Release, ReleaseId, ReleaseVerdict, Source,
@@ -32,13 +33,14 @@ impl ApplyContext<'_> {
         let env = self.state.environments.get(&release.environment).ok_or_else(|| not_found(subject))?;
         let project = self.state.projects.get(&env.project).ok_or_else(|| not_found(subject))?;
         self.check_not_removing(&project.name, &env.name)?;
-        let artifact = self.reusable_artifact(release, subject)?;
         let layers = self.config_layers(&project.name, &env.name, &release.spec);
+        let source = public_variables::add_to(&release.source, &release.spec, &layers);
+        let artifact = self.reusable_artifact(release, &source, subject)?;
         let (spec, overridden) =
             self.with_settings(&previews::merge_settings(&layers), &release.file_spec())?;
         let source = match artifact {
-            Some(_) => release.source.clone(),
-            None => release.source.with_last_rebuild(self.state.last_rebuild(env.id)),
+            Some(_) => source,
+            None => source.with_last_rebuild(self.state.last_rebuild(env.id)),
         };
         self.check_hosts(&project.name, &env.name, &spec)?;
         match &artifact {
@@ -96,10 +98,17 @@ impl ApplyContext<'_> {
         ))))
     }
 
-    /// Returns the release's artifact if it can be reused, or `None` if it must be rebuilt.
-    fn reusable_artifact(&self, release: &Release, subject: &str) -> Result<Option<Artifact>, Rejection> {
-        let is_outdated = self.format.rebuilds_for_changed_secrets()
-            && secrets::has_stale_build_secrets(self.state, release);
+    /// Returns the release's artifact if it can be reused, or `None` if it must be rebuilt. `source` is the
+    /// release's source with the current public variables.
+    fn reusable_artifact(
+        &self,
+        release: &Release,
+        source: &Source,
+        subject: &str,
+    ) -> Result<Option<Artifact>, Rejection> {
+        let is_outdated = *source != release.source
+            || self.format.rebuilds_for_changed_secrets()
+                && secrets::has_stale_build_secrets(self.state, release);
         let is_stored = |file: &Artifact| self.state.up_nodes().any(|n| n.artifacts.contains(&file.digest));
         let (can_rebuild, hint) = match &release.source {
             Source::Bundle { .. } => (false, "`temps deploy` in the project's directory".to_owned()),
@@ -119,7 +128,7 @@ impl ApplyContext<'_> {
         }
         if is_outdated {
             return Err(invalid(format!(
-                "a build secret has changed, and the source of {subject} is no longer stored; use {hint}"
+                "a variable or secret of the build has changed, and the source of {subject} is no longer stored; use {hint}"
             )));
         }
         Err(invalid(format!(

@@ -48,7 +48,7 @@ impl Commit {
             && self.ancestors.iter().any(|ancestor| other.ancestors.contains(ancestor))
     }
 
-    fn follows(&self, other: &Self) -> bool {
+    pub(crate) fn follows(&self, other: &Self) -> bool {
         self.ancestors.iter().any(|prefix| other.hash.starts_with(prefix))
     }
 

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Identifies an application's directory, so that a deployment from a wrong one can be refused.
+/// Identifies an application's directory, so that a deployment from a wrong one can be refused, and says what the
+/// cluster must know about its Dockerfile.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Origin {
@@ -14,4 +15,8 @@ pub struct Origin {
     pub repository: Option<String>,
     /// The directory's path in its repository, if git tracks it.
     pub directory: Option<String>,
+    /// The directory of the image to which the Dockerfile copies the application, if that is known.
+    pub code_directory: Option<String>,
+    /// Whether the Dockerfile reads [public variables](crate::containers::public_variables).
+    pub reads_public_variables: bool,
 }

@@ -97,6 +97,9 @@ pub struct BuildOptions {
     /// that rebuild.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_rebuild: Option<ReleaseId>,
+    /// The [public variables](crate::containers::public_variables) that the build gets. The cluster sets this field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub public_variables: BTreeMap<String, String>,
 }
 
 impl BuildOptions {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::BuildTask;
+use crate::containers::public_variables;
 use crate::derived::{self, Site};
 use crate::model::{
     ClusterState, DeploymentId, Environment, NodeId, PREVIEW_ENVIRONMENT, Phase, Release, Source, Variables,
@@ -25,7 +26,7 @@ pub(super) fn build_tasks(state: &ClusterState, node: NodeId) -> BTreeMap<Deploy
                 secrets: build_secrets(release, &derived),
                 cache_scope: cache_scope(environment),
                 is_preview: environment.preview.is_some(),
-                source: with_addresses(site, release, &derived),
+                source: with_arguments(site, release, &derived),
             };
             Some((d.id, task))
         })
@@ -53,11 +54,12 @@ fn build_secrets(release: &Release, derived: &Variables) -> Variables {
     options.secrets.iter().filter_map(|name| Some((name.clone(), lookup(name)?))).collect()
 }
 
-/// Returns the release's source with additional build arguments: the derived variables that contain the
-/// environment's public addresses.
-fn with_addresses(site: Site<'_>, release: &Release, derived: &Variables) -> Source {
+/// Returns the release's source with additional build arguments: the public variables, and the derived
+/// variables that contain the environment's public addresses.
+fn with_arguments(site: Site<'_>, release: &Release, derived: &Variables) -> Source {
     let mut source = release.source.clone();
     let Source::Build { options, .. } = &mut source else { return source };
+    options.args.extend(public_variables::arguments(options));
     let project = site.state.project_of_environment(release.environment).unwrap_or_default();
     let layers = config_layers(site.state, project, site.environment, site.spec);
     for name in derived::build_argument_names(site.spec) {

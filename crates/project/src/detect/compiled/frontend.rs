@@ -56,6 +56,7 @@ impl FrontendBuild {
     pub(in crate::detect) fn add_steps(&self, out: &mut DockerfileWriter) {
         self.frontend.add_tools(out);
         self.frontend.add_install(out);
+        out.use_public_variables();
         if let Some(command) = &self.command {
             out.step(command);
         }

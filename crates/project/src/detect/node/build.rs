@@ -145,6 +145,7 @@ impl Plan<'_> {
         let paths = Vec::from_iter(paths.iter().map(|path| join(&self.app.directory, path)));
         let mount = (!paths.is_empty()).then(cache::mount);
         let command = if mount.is_some() { &cache::wrap(command, &paths) } else { command };
+        out.use_public_variables();
         match next_inputs {
             Some(next_inputs) => next_inputs.add_build_step(out, mount.as_deref().as_slice(), command),
             None => _ = out.step_with_caches(mount.as_deref().as_slice(), command),

@@ -45,7 +45,8 @@ WORKDIR /app
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci
 COPY . .
-RUN npm run build
+ARG TEMPS_PUBLIC_VARIABLES
+RUN eval \"$TEMPS_PUBLIC_VARIABLES\"; npm run build
 
 FROM node:22.4-slim
 ENV NODE_ENV=production PORT=8080 PATH=/app/node_modules/.bin:$PATH FASTIFY_ADDRESS=0.0.0.0

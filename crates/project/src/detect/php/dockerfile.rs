@@ -47,6 +47,7 @@ impl Plan<'_> {
         self.add_install(&mut out, report);
         if let Some(frontend) = &frontend {
             frontend.add_install(&mut out);
+            out.use_public_variables();
         }
         let build = report.choose_step(
             "build",

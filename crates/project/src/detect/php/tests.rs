@@ -28,7 +28,7 @@ fn builds_laravel_assets_after_composer() {
         "composer install",
         "RUN mkdir -p bootstrap/cache storage/",
         "composer dump-autoload",
-        "pnpm install --frozen-lockfile\nRUN pnpm run build\n",
+        "pnpm install --frozen-lockfile\nARG TEMPS_PUBLIC_VARIABLES\nRUN eval \"$TEMPS_PUBLIC_VARIABLES\"; pnpm run build\n",
         "s,/var/www/html,/var/www/html/public,",
         "--chown=www-data:www-data",
         "USER www-data\nEXPOSE 8080\nCMD [\"apache2-foreground\"]\n",

@@ -224,4 +224,7 @@ fn add_source(
     if let Some(frontend) = frontend.filter(|_| !is_installed) {
         frontend.add_install(out);
     }
+    if frontend.is_some() {
+        out.use_public_variables();
+    }
 }

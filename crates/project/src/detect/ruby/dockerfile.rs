@@ -59,6 +59,9 @@ impl Plan<'_> {
         if let Some(frontend) = frontend.as_ref().filter(|_| !self.installs_javascript_itself()) {
             frontend.add_install(&mut out);
         }
+        if frontend.is_some() {
+            out.use_public_variables();
+        }
         let add_build = |out: &mut DockerfileWriter| {
             if let Some(command) = &build {
                 out.step(command);

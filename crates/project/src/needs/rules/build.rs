@@ -1,10 +1,11 @@
 //! Checks for build problems: a build gets only the variables listed for it, and has no managed database.
 
+use temps_core::containers::public_variables::is_inlined;
+
 use super::address::PLACEHOLDER_ADDRESS;
 use super::migrations::MIGRATES;
 use super::{Findings, Store};
 use crate::build_plan::BuildPlan;
-use crate::frameworks::is_inlined;
 use crate::needs::project::Project;
 use crate::needs::variables::Variable;
 use crate::needs::{Certainty, Need, Remedy, Setting};
@@ -191,7 +192,7 @@ fn check_variables(project: &Project<'_>, findings: &mut Findings) {
         let is_compiled_in = variable.is_read_like(r"\$env/static|import\.meta\.env")
             || variable.reads.iter().any(|read| is_match(r"(next|nuxt|astro|svelte)\.config\.", &read.place));
         // Decide whether the build needs this variable. Skip one that is already set and gets inlined into
-        // browser code, because `temps deploy` has its own warning for that case.
+        // browser code, because the cluster gives it to the build.
         let is_needed = match remedy {
             // Pass this variable to the build only if the application requires it. The user may leave an
             // optional variable unset, and the build must still work.

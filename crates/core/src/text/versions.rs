@@ -22,9 +22,21 @@ enum Identifier<'a> {
 }
 
 /// Compares names such as `v1.9` and `v1.10-rc.1`. Returns `None` unless both are versions with the same prefix.
-pub(super) fn compare_versions(a: &str, b: &str) -> Option<Ordering> {
+#[must_use]
+pub fn compare_versions(a: &str, b: &str) -> Option<Ordering> {
     let ((prefix_a, a), (prefix_b, b)) = (split_prefix(a)?, split_prefix(b)?);
     (prefix_a == prefix_b).then(|| a.cmp(&b))
+}
+
+/// Whether a branch or tag names a lower version than another. A single number, as in `fix-12`, is usually that of
+/// a ticket, so it counts only after a `v`.
+pub(crate) fn is_lower_version(a: &str, b: &str) -> bool {
+    let is_release = |name: &str| {
+        split_prefix(name).is_some_and(|(prefix, _)| {
+            prefix.ends_with('v') || name.trim_start_matches(prefix).contains(SEPARATORS)
+        })
+    };
+    compare_versions(a, b) == Some(Ordering::Less) && (is_release(a) || is_release(b))
 }
 
 /// Splits off the shortest prefix that leaves a version. Build metadata, as in `1.0+7`, is ignored.
