@@ -14,6 +14,7 @@ use temps_tests::clients::chrome::Chrome;
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::clients::repository::git;
+use temps_tests::clients::terminal::Terminal;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, with_cluster};
 use temps_tests::error::{Context, Result};
@@ -224,18 +225,11 @@ fn set_at_terminal(cluster: &Cluster) -> Result<Values> {
     // A terminal has only one kind of line ending.
     for (name, value) in awkward_values("TYPED").into_iter().filter(|(name, _)| name != "TYPED_CRLF") {
         let cli = cluster.cli().command(&["secrets", "set", &name, "-p", "hello", "--allow-empty"]);
-        let words = std::iter::once(cli.get_program()).chain(cli.get_args());
-        let line = Vec::from_iter(words.map(|word| format!("'{}'", word.display()))).join(" ");
-        let mut script = Command::new("script");
-        script.args(["--quiet", "--return", "--echo", "never", "--command", &line, "/dev/null"]).env_clear();
-        script.envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))));
         let enter = if value.ends_with('\n') { "" } else { "\n" };
-        let output = run_with_input(script, &format!("{value:.5000}{enter}\u{4}"))?;
-        let is_refused = String::from_utf8_lossy(&output.stdout).contains("a terminal cuts a line");
-        let is_long = name == "TYPED_LONG";
-        check_eq!((output.status.success(), is_refused), (!is_long, is_long), "{name}: {output:?}");
+        let output = Terminal::start(&cli)?.answer("Type or paste", &format!("{value}{enter}\u{4}"))?;
+        check_eq!(output.code, Some(0), "{name}: {output:?}");
     }
-    expected.retain(|name, _| !["TYPED_CRLF", "TYPED_LONG"].contains(&name.as_str()));
+    expected.remove("TYPED_CRLF");
     Ok(expected)
 }
 

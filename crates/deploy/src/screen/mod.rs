@@ -1,7 +1,7 @@
 //! Input and output: results go to stdout, everything else to stderr.
 
 mod colour;
-mod raw_line;
+mod raw_input;
 mod terminal;
 
 use std::io::{self, BufRead, Write};
@@ -14,10 +14,8 @@ pub use colour::{ColourMode, Tone};
 pub use temps_core::text::escape::{escape, escape_bytes};
 pub use terminal::{RawModeGuard, ResizeEvents, enable_escape_codes, leave_raw_mode, terminal_size};
 
+use self::raw_input::Until;
 use crate::exit::{Code, Failure};
-
-/// Linux silently discards the rest of a longer line that is typed or pasted; see termios(3).
-const MAX_TERMINAL_LINE_BYTES: usize = 4_095;
 
 /// Which of the standard streams are terminals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -139,26 +137,17 @@ impl Screen {
         self.note(&format!("{prefix} {line}"));
     }
 
-    /// Reads stdin to the end. If stdin is a terminal, first tells the user how to end the input.
+    /// Reads stdin to the end. The input may be secret, so a terminal does not echo it.
     ///
     /// # Errors
-    /// Fails if stdin cannot be read, or if a terminal may have cut a line short.
-    pub fn read_input(&mut self) -> io::Result<Vec<u8>> {
+    /// Fails if stdin cannot be read, or if the user presses Ctrl-C.
+    pub fn read_input(&mut self) -> Result<Vec<u8>, Failure> {
         if self.options.is_tty.stdin {
-            let keys = if cfg!(windows) { "Ctrl-Z and Enter" } else { "Ctrl-D" };
-            self.note(&format!("Type or paste the input, and end it with {keys} on a new line."));
-            self.note(
-                "It will be visible. To keep a secret off the screen, pass it through a pipe or a file.",
-            );
+            let label = "Type or paste the input (not shown), then press Enter and Ctrl-D:";
+            return self.read_hidden(label, Until::EndOfInput);
         }
         let mut bytes = Vec::new();
         self.input.read_to_end(&mut bytes)?;
-        let is_cut = |line: &[u8]| line.len() >= MAX_TERMINAL_LINE_BYTES;
-        if self.options.is_tty.stdin && bytes.split(|byte| *byte == b'\n').any(is_cut) {
-            return Err(io::Error::other(format!(
-                "the input may be incomplete, because a terminal cuts a line after {MAX_TERMINAL_LINE_BYTES} bytes; pass it through a pipe or a file"
-            )));
-        }
         Ok(bytes)
     }
 
@@ -179,8 +168,15 @@ impl Screen {
 
     /// Prompts for a line of input, without echo.
     pub fn prompt_for_secret(&mut self, label: &str) -> Result<String, Failure> {
+        Ok(String::from_utf8_lossy(&self.read_hidden(label, Until::EndOfLine)?).into_owned())
+    }
+
+    fn read_hidden(&mut self, label: &str, until: Until) -> Result<Vec<u8>, Failure> {
+        // Turn the echo off before the prompt appears, so that no early key is shown.
+        let raw_mode = RawModeGuard::enter()?;
         self.write_stderr(format!("{label} ").as_bytes());
-        let secret = raw_line::read(&mut self.input, io::sink());
+        let secret = raw_input::read(&mut self.input, io::sink(), until);
+        drop(raw_mode);
         self.note("");
         secret
     }
@@ -236,9 +232,11 @@ impl Screen {
     fn read_answer(&mut self) -> Result<String, Failure> {
         let mut answer = String::new();
         if self.handles_interrupts {
-            let result = raw_line::read(&mut self.input, &mut self.err);
+            let raw_mode = RawModeGuard::enter()?;
+            let result = raw_input::read(&mut self.input, &mut self.err, Until::EndOfLine);
+            drop(raw_mode);
             self.note("");
-            answer = result?;
+            answer = String::from_utf8_lossy(&result?).into_owned();
         } else {
             self.input.read_line(&mut answer)?;
         }
