@@ -213,8 +213,8 @@ fn may_ask_for_tls(response: &Response<Body>) -> bool {
 fn sanitize_location(location: &[u8]) -> String {
     let text = String::from_utf8_lossy(location);
     // Drop a long query as a whole, because a truncated secret in it could not be masked.
-    let end = text.find('?').filter(|_| text.len() > MAX_LOCATION_CHARS).unwrap_or(text.len());
-    text[..end].chars().filter(|c| !c.is_control()).take(MAX_LOCATION_CHARS).collect()
+    let shown = text.split('?').next().filter(|_| text.len() > MAX_LOCATION_CHARS).unwrap_or(&text);
+    shown.chars().filter(|c| !c.is_control()).take(MAX_LOCATION_CHARS).collect()
 }
 
 fn tls_hint(address: SocketAddr) -> String {
