@@ -153,7 +153,6 @@ fn database_is_off_site_only_once_the_bucket_has_its_key() {
 fn other_changes_are_saved_within_five_minutes_and_failures_are_problems() {
     let mut cluster = with_first_release();
     cluster.add_bucket("temps");
-    cluster.save_cluster_backup();
     cluster.now += 60 * MINUTE;
     cluster.write(Command::CreateProject { name: "blog".to_owned() });
     assert!(!cluster.is_cluster_backup_due());

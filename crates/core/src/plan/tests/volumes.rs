@@ -206,18 +206,14 @@ fn a_repeated_failure_is_reported_once() {
 }
 
 #[test]
-fn volumes_of_an_older_format_are_adopted_without_backups() {
+fn volumes_of_an_older_format_are_adopted_with_backups() {
     let mut cluster = Cluster::with_volume();
     assert!(volumes::schedule(&cluster.state, cluster.volume_set()).is_some());
     cluster.state.volumes.remove(&ENVIRONMENT);
     cluster.state.version = JOBS_FORMAT;
     cluster.write(Command::Upgrade);
-    assert_eq!(
-        (cluster.volume_set().generation, volumes::schedule(&cluster.state, cluster.volume_set())),
-        (0, None)
-    );
-    let warnings = volumes::warnings(&cluster.state, &cluster.state.environments[&ENVIRONMENT]);
-    assert!(warnings[0].contains("Add the line `[backup]`"), "{warnings:?}");
+    assert_eq!(cluster.volume_set().generation, 0);
+    assert!(volumes::schedule(&cluster.state, cluster.volume_set()).is_some());
 }
 
 #[test]
