@@ -8,6 +8,7 @@ mod connection;
 mod dotenv;
 mod help;
 mod json;
+mod output_file;
 mod program;
 mod screen;
 mod settings;

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap_mangen::Man as Page;
-use temps_identity::files::{AtomicWrite, Durability, FileMode};
 
 use super::Console;
 use crate::exit::{Code, Failure};
+use crate::output_file::{self, Content};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "Examples:\n  temps man | man -l -\n  temps man ~/.local/share/man/man1")]
@@ -42,20 +42,12 @@ fn render_page(command: &clap::Command) -> Result<Vec<u8>, Failure> {
 /// Writes the man pages of a command and its visible subcommands.
 fn write_pages(command: &clap::Command, directory: &Path) -> Result<(), Failure> {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
-    let text = render_page(command)?;
-    write_file(directory, &format!("{name}.1"), &text).map_err(|error| {
+    fs::create_dir_all(directory).map_err(|error| {
         Failure::other(format!("cannot write manual pages to {}: {error}", directory.display()))
     })?;
+    output_file::write(&directory.join(format!("{name}.1")), Content::ManualPage, &render_page(command)?)?;
     command
         .get_subcommands()
         .filter(|subcommand| !subcommand.is_hide_set())
         .try_for_each(|subcommand| write_pages(subcommand, directory))
-}
-
-/// Writes one page, replacing any existing file or symlink without following the link.
-fn write_file(directory: &Path, name: &str, text: &[u8]) -> std::io::Result<()> {
-    fs::create_dir_all(directory)?;
-    // Skip fsync, because syncing every page would take seconds on a slow disk.
-    AtomicWrite { mode: FileMode::WorldReadable, durability: Durability::None, ..AtomicWrite::default() }
-        .write(&directory.join(name), text)
 }

@@ -23,7 +23,7 @@ pub(crate) use globals::{ConfirmArgs, Filter, Owner, ProjectArg, ProjectFilter, 
 pub(crate) use node_cache::NodeCache;
 pub(crate) use paths::ConfigPaths;
 pub(crate) use temps_deploy::job::PRODUCTION;
-pub(crate) use user_file::{Context, UserConfig, replace_private_file, write_private_file};
+pub(crate) use user_file::{Context, UserConfig, write_private_file};
 
 use crate::exit::Failure;
 use crate::screen::{ColourChoice, ConfirmMode};

@@ -79,18 +79,14 @@ impl UserConfig {
     }
 }
 
-/// Like [`replace_private_file`], but first creates the parent directory with mode 0700.
+/// Atomically replaces one of the CLI's own files with one that only the user can read. Creates the parent
+/// directory with mode 0700.
 pub(crate) fn write_private_file(path: &Path, text: &str) -> Result<(), Failure> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(parent_dir(path)).map_err(|error| write_error(path, &error))?;
-    replace_private_file(path, text.as_bytes())
-}
-
-/// Atomically replaces a file with one that only the user can read.
-pub(crate) fn replace_private_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    AtomicWrite::default().write(path, content).map_err(|error| write_error(path, &error))
+    AtomicWrite::default().write(path, text.as_bytes()).map_err(|error| write_error(path, &error))
 }
 
 fn parent_dir(path: &Path) -> &Path {

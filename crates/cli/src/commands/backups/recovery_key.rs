@@ -1,10 +1,8 @@
 //! `temps cluster recovery-key`: generates the key that decrypts backups.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
-use temps_identity::files::FileMode;
 use temps_identity::recovery::RecoverySecret;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{ClusterStatusRequest, SetRecoveryKeyRequest};
@@ -12,6 +10,7 @@ use temps_wire::proto::{ClusterStatusRequest, SetRecoveryKeyRequest};
 use super::read_recovery_key;
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
+use crate::output_file::{self, Content};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Settings};
 
@@ -109,19 +108,11 @@ fn show_and_confirm(console: &mut Console, key: &RecoverySecret) -> Result<(), F
 }
 
 fn write_key_file(path: &Path, key: &RecoverySecret) -> Result<(), Failure> {
-    let name = escape(&path.display().to_string());
     let text = format!(
         "# The recovery key of a temps cluster. To bring the cluster back: temps cluster create MACHINE... --recover --backups DESTINATION --key-file THIS_FILE\n\
          # public key: {}\n{}\n",
         key.recipient(),
         key.reveal()
     );
-    let file = FileMode::OwnerOnly.open(std::fs::OpenOptions::new().write(true).create_new(true), path);
-    let result = file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
-    result.map_err(|error| match error.kind() {
-        std::io::ErrorKind::AlreadyExists => Failure::usage(format!(
-            "{name} already exists and may contain a key that is still needed; choose another file"
-        )),
-        _ => Failure::other(format!("cannot write {name}: {error}")),
-    })
+    output_file::write(path, Content::Secret, text.as_bytes())
 }

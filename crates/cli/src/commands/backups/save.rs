@@ -9,8 +9,8 @@ use temps_wire::proto::SaveBackupRequest;
 
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
+use crate::output_file::{self, Content};
 use crate::screen::escape;
-use crate::settings::replace_private_file;
 
 pub(in crate::commands) async fn download(client: &Client) -> Result<Vec<u8>, Failure> {
     let backup = client
@@ -32,8 +32,7 @@ pub(super) async fn run(console: &mut Console, file: &Path) -> Result<Code, Fail
         console.screen.write_stdout(&backup)?;
         return Ok(Code::Success);
     }
-    let path = console.cwd.join(file);
-    replace_private_file(&path, &backup)?;
+    output_file::write(&console.cwd.join(file), Content::Backup, &backup)?;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "file": file, "bytes": backup.len() }))?;
     } else {

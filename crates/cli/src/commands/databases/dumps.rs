@@ -2,11 +2,10 @@
 //! this computer, so their version always matches the server's.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::json;
-use tempfile::NamedTempFile;
 use temps_core::text;
 use temps_wire::client::ClientError;
 use temps_wire::proto::CommandOutput;
@@ -15,6 +14,7 @@ use tonic::Streaming;
 use super::Console;
 use super::connect::open;
 use crate::exit::{Code, Failure};
+use crate::output_file::{Content, OutputFile};
 use crate::screen::{Screen, escape};
 use crate::watch::wait_for_interrupt;
 
@@ -45,7 +45,6 @@ pub(super) async fn export(
     is_sql: bool,
 ) -> Result<Code, Failure> {
     let client = console.client()?;
-    let full_path = console.cwd.join(path);
     let operation = if is_sql || path.extension().is_some_and(|extension| extension == "sql") {
         "export-sql"
     } else {
@@ -66,16 +65,10 @@ pub(super) async fn export(
         return Err(file_error(path, "an export is not in that format")
             .help("name it *.dump, which is compressed, or *.sql"));
     }
-    if full_path.exists() {
-        return Err(file_error(path, "exists").help("choose another name, or remove the file"));
-    }
-    let mut file = NamedTempFile::new_in(full_path.parent().unwrap_or(&console.cwd))
-        .map_err(|error| file_error(path, error.kind()))?;
+    let mut file = OutputFile::create(&console.cwd.join(path), Content::Secret)?;
     let (output, _input) = open(&client, database, operation).await?;
-    receive(&mut console.screen, output, |_, bytes| file.write_all(bytes)).await?;
-    file.as_file().sync_all()?;
-    let bytes =
-        file.persist_noclobber(&full_path).map_err(|error| file_error(path, error.error))?.metadata()?.len();
+    receive(&mut console.screen, output, |_, bytes| file.append(bytes)).await?;
+    let bytes = file.finish()?;
     let name = path.display().to_string();
     console.print_result(
         &json!({ "database": database, "file": name, "bytes": bytes }),

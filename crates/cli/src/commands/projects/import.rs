@@ -9,6 +9,7 @@ use temps_project::import::{Dependency, ImportOptions, ImportResult, import};
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
+use crate::output_file::{self, Content};
 use crate::screen::escape;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -85,7 +86,7 @@ pub(in crate::commands) fn run(console: &mut Console, args: &ImportArgs) -> Resu
     for dependency in &import_result.dependencies {
         dependency.check_destination(&root)?;
     }
-    let is_taken = |file: &Path| file.exists() || file.ends_with(NAME) && file.is_symlink();
+    let is_taken = |file: &Path| file.symlink_metadata().is_ok();
     if let Some(existing_file) = files.iter().find(|file| is_taken(file) && !args.force) {
         return Err(Failure::usage(format!("{} exists", display_path(existing_file)))
             .help("pass --force to overwrite the existing file, or print the generated file with `-o -`"));
@@ -130,17 +131,12 @@ pub(in crate::commands) fn run(console: &mut Console, args: &ImportArgs) -> Resu
     Ok(Code::Success)
 }
 
-/// Writes a generated file. A `temps.toml` that is a symbolic link is replaced: it came with the project, and
-/// could point anywhere.
+/// Writes a generated file, and creates its directory.
 pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Failure> {
-    let write = || {
-        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        if path.ends_with(NAME) && path.is_symlink() {
-            std::fs::remove_file(path)?;
-        }
-        std::fs::write(path, content)
-    };
-    write().map_err(|error| Failure::other(format!("{}: {error}", escape(&path.display().to_string()))))
+    path.parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .map_err(|error| Failure::other(format!("{}: {error}", escape(&path.display().to_string()))))?;
+    output_file::write(path, Content::Settings, content)
 }
 
 /// Returns the path of a `temps.toml` next to the imported file, or in the parent directory if the file is in

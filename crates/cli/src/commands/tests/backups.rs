@@ -18,6 +18,9 @@ async fn backup_decrypts_only_with_recovery_key() {
     assert_eq!(fs::metadata(&key_path).unwrap().permissions().mode() & 0o777, 0o600);
     assert!(!output.stdout.contains("AGE-SECRET"), "{output:?}");
     assert_eq!(user.run("backups save cluster.age").await.code, 0);
+    assert_eq!(user.run("backups save cluster.age").await.code, 0);
+    let output = user.run("backups save recovery.key").await;
+    assert!(output.code == 2 && output.stderr.contains("is not a backup"), "{output:?}");
     let output = user.run("backups check cluster.age --key-file recovery.key").await;
     assert!(
         output.code == 0 && output.stdout.contains("2025-12-21") && output.stdout.contains("shop.example"),

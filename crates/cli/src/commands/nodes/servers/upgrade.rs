@@ -24,8 +24,9 @@ use super::{CommonArgs, REPEAT_ADVICE, known_machines, run_all, until_interrupte
 use crate::commands::backups::recovery_key;
 use crate::commands::{Console, backups, parse_duration};
 use crate::exit::{Code, Failure};
+use crate::output_file::{self, Content};
 use crate::screen::escape;
-use crate::settings::{ConfirmArgs, replace_private_file};
+use crate::settings::ConfirmArgs;
 
 const HELP: &str = "Lists what the new version changes for this cluster, saves a backup, and takes one node at a time, the leader last. Applications keep running. If a node fails, it gets its \
     previous package back, and the upgrade stops. If the command is interrupted, repeat it.\n\n\
@@ -144,7 +145,7 @@ async fn save_backup(console: &mut Console) -> Result<PathBuf, Failure> {
         console.screen.warn("the cluster had no recovery key; keep a copy of the new one elsewhere, because its backups need it");
     }
     let path = console.settings.paths.config.with_file_name(format!("before-upgrade-{time}.age"));
-    replace_private_file(&path, &backups::download(&console.client()?).await?)?;
+    output_file::write(&path, Content::Backup, &backups::download(&console.client()?).await?)?;
     console.screen.note(&format!("Saved a backup in {}", escape(&path.display().to_string())));
     Ok(path)
 }
