@@ -15,6 +15,7 @@ mod images;
 mod join;
 mod logs;
 mod memory;
+mod merges;
 mod nodes;
 mod notifications;
 mod operator;

@@ -123,11 +123,17 @@ fn parse_external_account_key(text: &str) -> Result<ExternalAccountKey, String> 
     Ok(ExternalAccountKey::new(id.to_owned(), &key))
 }
 
-/// Restores an existing account from its serialized credentials.
+/// Restores an existing account from its serialized credentials, and updates its contact address.
 pub(crate) async fn load_account(acme: &Acme, credentials_json: &str) -> Result<Account, OrderError> {
     let credentials = serde_json::from_str(credentials_json)
         .map_err(|_| "the ACME account credentials are corrupt".to_owned())?;
-    with_timeout(account_builder(acme)?.from_credentials(credentials)).await
+    let account = with_timeout(account_builder(acme)?.from_credentials(credentials)).await?;
+    // The contact may have changed since the account was created. Orders do not depend on it.
+    let contact: Vec<&str> = acme.contact.iter().map(String::as_str).collect();
+    if let Err(error) = with_timeout(account.update_contacts(&contact)).await {
+        tracing::warn!(?error, "the ACME server did not accept the account's contact address");
+    }
+    Ok(account)
 }
 
 async fn with_timeout<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, OrderError> {

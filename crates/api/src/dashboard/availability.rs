@@ -50,6 +50,7 @@ pub(super) async fn update_addresses(State(context): State<ApiContext>, form: Po
             interface: fields.get("interface").to_owned(),
             provider: provider.to_owned(),
             settings: address::parse_settings(fields.get("settings")).map_err(Status::invalid_argument)?,
+            unset: Vec::new(),
         };
         Operations::add_address(&context, session.caller, request).await?;
     }

@@ -24,9 +24,6 @@ use crate::context::ApiContext;
 use crate::operations::Operations;
 use crate::result::ApiResult;
 
-/// `Retry-After` during maintenance mode, in seconds. The CLI uses the same value.
-const RETRY_AFTER_SECS: u32 = 60;
-
 pub(super) async fn create(State(context): State<ApiContext>, form: PostedForm) -> PageResult {
     let request = CreateProjectRequest { name: form.fields.get("name").to_owned() };
     Operations::create_project(&context, form.session.caller, request).await?;
@@ -182,11 +179,9 @@ async fn apply_change(
             Ok(Operations::start_environment(context, caller, request).await?.no_change)
         }
         "maintenance" => {
-            let maintenance = (!fields.is_set("off")).then(|| Maintenance {
-                message: fields.get("message").to_owned(),
-                retry_after_s: RETRY_AFTER_SECS,
-            });
-            let request = SetMaintenanceRequest { project, environment, maintenance };
+            let maintenance = (!fields.is_set("off"))
+                .then(|| Maintenance { message: fields.get("message").to_owned(), ..Maintenance::default() });
+            let request = SetMaintenanceRequest { project, environment, maintenance, unset: Vec::new() };
             Ok(Operations::set_maintenance(context, caller, request).await?.no_change)
         }
         other => Err(Status::not_found(format!("unknown action {other:?}"))),

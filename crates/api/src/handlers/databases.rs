@@ -142,8 +142,17 @@ pub(crate) async fn link(
 ) -> ApiResult<DatabaseChanged> {
     let link =
         request.link.ok_or_else(|| Status::invalid_argument("`link` must name the application's project"))?;
-    let link =
+    let has_role = link.read_only || !link.role.is_empty();
+    let mut link =
         to_link(context, &caller, link, engine_of(context, &request.database).await?, request.replace)?;
+    if let Some(stored) =
+        access::stored_link(&context.ledger.state(), &request.database, &link).filter(|_| !link.replace)
+    {
+        link.link.is_pooled |= stored.is_pooled;
+        if !has_role {
+            link.link.role = stored.role.clone();
+        }
+    }
     propose(context, &caller, request.database, DatabaseRequest::Link(link)).await
 }
 

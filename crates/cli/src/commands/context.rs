@@ -82,3 +82,10 @@ fn list(console: &mut Console) -> Result<Code, Failure> {
     console.screen.print(&table.render())?;
     Ok(Code::Success)
 }
+
+/// Returns the first unused name in the sequence `base`, `base-2`, `base-3` and so on.
+pub(super) fn first_free(base: &str, is_free: impl Fn(&str) -> bool) -> String {
+    let mut names =
+        std::iter::once(base.to_owned()).chain((2..u32::MAX).map(|number| format!("{base}-{number}")));
+    names.find(|name| is_free(name)).unwrap_or_default()
+}

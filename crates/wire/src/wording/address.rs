@@ -8,7 +8,8 @@ use crate::proto::PublicAddress;
 #[must_use]
 pub fn method(address: &PublicAddress) -> String {
     match address.provider.as_str() {
-        "" => address.method.clone(),
+        "" if address.interface.is_empty() => address.method.clone(),
+        "" => format!("{} on {}", address.method, address.interface),
         provider => format!("{} at {provider}", address.method),
     }
 }

@@ -1,5 +1,6 @@
 //! User-facing text shared by the CLI and the dashboard.
 
+pub mod acme;
 pub mod address;
 pub mod backups;
 pub mod commit;

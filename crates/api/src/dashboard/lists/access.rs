@@ -67,12 +67,14 @@ pub(in crate::dashboard) async fn access_page(
     let ListPeopleResponse { people: users, second_factor_required } =
         Operations::list_people(&context, caller(), ListPeopleRequest {}).await?;
     let tokens = Operations::list_tokens(&context, caller(), ListTokensRequest {}).await?.tokens;
-    let user_exists = users.iter().any(|user| user.name == outcome.subject);
-    let notice = match (outcome.result.as_str(), user_exists) {
-        (OUTCOME_UNCHANGED, true) => format!("Nothing was changed for {}.", outcome.subject),
-        (OUTCOME_UNCHANGED, false) => outcome.notice().to_owned(),
-        (OUTCOME_CHANGED, true) => format!("User {} was updated.", outcome.subject),
-        (OUTCOME_REMOVED, false) => {
+    let user = users.iter().find(|user| user.name == outcome.subject);
+    let notice = match (outcome.result.as_str(), user) {
+        (OUTCOME_UNCHANGED, Some(_)) => format!("Nothing was changed for {}.", outcome.subject),
+        (OUTCOME_UNCHANGED, None) => outcome.notice().to_owned(),
+        (OUTCOME_CHANGED, Some(user)) => {
+            format!("User {} was updated: {}.", user.name, responses::grant(user.grant.as_ref()))
+        }
+        (OUTCOME_REMOVED, None) => {
             let notes = responses::remaining_tokens(&tokens_left_by(&outcome.subject, &tokens));
             format!("The user was removed. {}", notes.join(" "))
         }
@@ -105,11 +107,12 @@ pub(in crate::dashboard) async fn update_access(
             title_and_code(title, issued_code)
         }
         "grant-person" | "set-person" => {
-            let grant = if action == "grant-person" { Some(parse_grant(&fields)?) } else { None };
+            let roles =
+                if action == "grant-person" { edited_roles(&fields)? } else { SetPersonRequest::default() };
             let disabled =
                 if fields.is_set("disable") { Some(true) } else { fields.is_set("enable").then_some(false) };
             let reset = fields.is_set("reset");
-            let request = SetPersonRequest { person: name, grant, disabled, reset, ttl_ms: 0 };
+            let request = SetPersonRequest { person: name, disabled, reset, ..roles };
             let issued_code = Operations::set_person(&context, caller, request).await?;
             if !reset {
                 return redirect_with_outcome(
@@ -167,6 +170,25 @@ fn parse_ttl(kind: &str, input: &str) -> Result<u64, Status> {
         },
     };
     Err(Status::invalid_argument(reason))
+}
+
+/// Returns the changes between the projects that the form showed (`was.projects`) and the submitted roles.
+fn edited_roles(fields: &FormFields) -> Result<SetPersonRequest, Status> {
+    let mut grant = parse_grant(fields)?;
+    let mut request = SetPersonRequest::default();
+    if grant.projects.is_empty() {
+        request.all_projects = !fields.get("was.projects").is_empty();
+    } else {
+        for entry in fields.list("was.projects") {
+            let (project, role) = entry.split_once('=').unwrap_or_default();
+            match grant.projects.get(project) {
+                None => request.remove_projects.push(project.to_owned()),
+                Some(new_role) if new_role == role => drop(grant.projects.remove(project)),
+                Some(_) => {}
+            }
+        }
+    }
+    Ok(SetPersonRequest { grant: Some(grant).filter(|grant| *grant != Grant::default()), ..request })
 }
 
 /// Parses the role fields of the form: either a cluster-wide role or a list of projects. Each project may

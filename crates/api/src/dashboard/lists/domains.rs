@@ -8,7 +8,7 @@ use temps_wire::proto::{
     ListDomainsRequest, Reached, RemoveDomainRequest, SetAcmeRequest, VerifyDomainRequest,
 };
 use temps_wire::states::{CertificateSource, DomainSource};
-use temps_wire::wording::{address, responses};
+use temps_wire::wording::{acme, address, responses};
 use tonic::Status;
 
 use super::super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
@@ -25,7 +25,6 @@ const DOMAINS_PATH: &str = "/domains";
 const OUTCOME_ADDED: &str = "added";
 const OUTCOME_NEEDS_RESTART: &str = "restart";
 const PROVIDERS: &[&str] = providers::DNS_PROVIDERS;
-const LETS_ENCRYPT_URL: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 #[derive(Template)]
 #[template(path = "domains.html")]
@@ -42,7 +41,7 @@ struct DomainsPage {
 impl DomainsPage {
     /// Returns the ACME form's initial values: the current configuration, or Let's Encrypt by default.
     fn acme_form_values(&self) -> Acme {
-        let default_acme = || Acme { directory: LETS_ENCRYPT_URL.to_owned(), ..Acme::default() };
+        let default_acme = || Acme { directory: acme::LETS_ENCRYPT_URL.to_owned(), ..Acme::default() };
         let mut acme = self.acme.clone().unwrap_or_else(default_acme);
         acme.contact = acme.contact.trim_start_matches("mailto:").to_owned();
         acme
@@ -123,19 +122,10 @@ pub(in crate::dashboard) async fn update_domains(
             );
         }
         "acme" => {
-            let directory =
-                if fields.is_set("off") { String::new() } else { fields.get("directory").to_owned() };
-            let request = SetAcmeRequest {
-                directory,
-                email: fields.get("email").to_owned(),
-                terms_agreed: fields.is_set("terms"),
-                root: pem_field(&fields, "root"),
-                external_id: fields.get("external_id").to_owned(),
-                external_key: fields.get("external_key").to_owned(),
-                profile: fields.get("profile").to_owned(),
-                dns: parse_acme_dns(&fields).map_err(Status::invalid_argument)?,
-            };
-            if Operations::set_acme(&context, caller, request).await?.no_change {
+            let is_off = fields.is_set("off");
+            let request = if is_off { SetAcmeRequest::default() } else { edited_acme(&fields)? };
+            let is_unedited = !is_off && acme::is_empty(&request);
+            if is_unedited || Operations::set_acme(&context, caller, request).await?.no_change {
                 return redirect_with_outcome(DOMAINS_PATH, OUTCOME_UNCHANGED, "");
             }
         }
@@ -157,13 +147,30 @@ pub(in crate::dashboard) async fn update_domains(
     Ok(Redirect::to(DOMAINS_PATH).into_response())
 }
 
-/// Parses the DNS provider fields. Settings are `NAME=VALUE` lines.
-fn parse_acme_dns(fields: &FormFields) -> Result<Option<AcmeDns>, String> {
-    let provider = fields.get("dns").to_owned();
-    let settings = address::parse_settings(fields.raw("dns_settings"))?;
-    let zones = fields.get("dns_zones").split([',', ' ']).filter(|zone| !zone.is_empty());
-    let zones = zones.map(str::to_owned).collect();
-    Ok((!provider.is_empty()).then_some(AcmeDns { provider, zones, settings }))
+/// Returns the ACME settings that differ from those that the form showed in its `was.` fields.
+fn edited_acme(fields: &FormFields) -> Result<SetAcmeRequest, Status> {
+    let is_edited = |name: &str| fields.get(name) != fields.get(&format!("was.{name}"));
+    let edited = |name: &str| if is_edited(name) { fields.get(name).to_owned() } else { String::new() };
+    let dns = AcmeDns {
+        provider: edited("dns"),
+        zones: fields.list("dns_zones").filter(|_| is_edited("dns_zones")).collect(),
+        settings: address::parse_settings(fields.raw("dns_settings")).map_err(Status::invalid_argument)?,
+    };
+    let unset = ["email", "root", "profile", "dns", "dns_zones"].into_iter();
+    Ok(SetAcmeRequest {
+        directory: edited("directory"),
+        email: edited("email"),
+        terms_agreed: fields.is_set("terms"),
+        root: if is_edited("root") { pem_field(fields, "root") } else { String::new() },
+        external_id: fields.get("external_id").to_owned(),
+        external_key: fields.get("external_key").to_owned(),
+        profile: edited("profile"),
+        dns: Some(dns).filter(|dns| !fields.get("dns").is_empty() && *dns != AcmeDns::default()),
+        unset: unset
+            .filter(|name| is_edited(name) && fields.get(name).is_empty())
+            .map(str::to_owned)
+            .collect(),
+    })
 }
 
 async fn verify_domain(context: &ApiContext, session: &Session, fields: &FormFields) -> PageResult {

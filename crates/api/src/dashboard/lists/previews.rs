@@ -110,6 +110,7 @@ pub(in crate::dashboard) async fn update_previews(
                 api: field("api"),
                 app_id: field("app_id"),
                 app_key: pem_field(&fields, "app_key"),
+                unset: Vec::new(),
             };
             let connection = Operations::connect_repository(&context, caller, request).await?;
             let secret = format!("URL     {}\nSecret  {}", connection.webhook_url, connection.webhook_secret);

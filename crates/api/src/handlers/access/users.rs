@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use temps_core::access::token_time_left;
 use temps_core::command::{Access, Command, NewCode, NewToken, Outcome, SecondFactorCommand};
-use temps_core::model::{ClusterState, Grant, Millis, OneTimeCode, TokenId, UserId};
+use temps_core::model::{ClusterState, Grant, Millis, TokenId, User, UserId};
 use temps_identity::token::{ApiToken, CodeSecret};
 use temps_ledger::wall_clock;
 use temps_wire::proto::{
@@ -18,6 +18,7 @@ use tonic::Status;
 
 use crate::auth::caller::{Caller, parse_role};
 use crate::context::ApiContext;
+use crate::handlers::merge;
 use crate::limits;
 use crate::refusal::rejection_status;
 use crate::result::ApiResult;
@@ -113,7 +114,7 @@ pub(crate) async fn add_user(
     let ttl_ms = record.ttl;
     let command = Command::Access(Access::AddUser { name: name.clone(), grant, code: record });
     let no_change = context.propose_change(&caller, command).await?;
-    Ok(PersonCode { name, code: code.reveal(), ttl_ms, no_change })
+    Ok(PersonCode { name, code: code.reveal(), ttl_ms, no_change, person: None })
 }
 
 pub(crate) async fn list_users(
@@ -122,31 +123,32 @@ pub(crate) async fn list_users(
     _: ListPeopleRequest,
 ) -> ApiResult<ListPeopleResponse> {
     let state = context.read_fresh().await?;
-    let now = context.ledger.now().max(state.clock);
-    let time_left = |code: &OneTimeCode| code.time_left(now, wall_clock());
-    let count_sessions = |id: UserId| {
-        state
+    Ok(ListPeopleResponse {
+        people: state
             .people
-            .sessions
+            .by_id
             .values()
-            .filter(|session| session.user == id && session.is_valid(now, wall_clock()))
-            .count()
-    };
-    let users = state.people.by_id.values().map(|user| proto::Person {
+            .map(|user| user_view(&state, user, context.ledger.now()))
+            .collect(),
+        second_factor_required: state.people.requires_second_factor,
+    })
+}
+
+fn user_view(state: &ClusterState, user: &User, now: Millis) -> proto::Person {
+    let now = now.max(state.clock);
+    let sessions = state.people.sessions.values();
+    let sessions = sessions.filter(|session| session.user == user.id && session.is_valid(now, wall_clock()));
+    proto::Person {
         id: user.id.to_string(),
         name: user.name.clone(),
         grant: Some(grant_view(&user.grant)),
         disabled: user.disabled,
         has_password: user.password.is_some(),
-        code_expires_in_ms: user.code.as_ref().map(time_left),
-        sessions: u32::try_from(count_sessions(user.id)).unwrap_or(u32::MAX),
+        code_expires_in_ms: user.code.as_ref().map(|code| code.time_left(now, wall_clock())),
+        sessions: u32::try_from(sessions.count()).unwrap_or(u32::MAX),
         created_ms: user.created_at,
         has_second_factor: user.second_factor.is_some(),
-    });
-    Ok(ListPeopleResponse {
-        people: users.collect(),
-        second_factor_required: state.people.requires_second_factor,
-    })
+    }
 }
 
 pub(crate) async fn require_second_factor(
@@ -178,17 +180,64 @@ pub(crate) async fn update_user(
     caller: Caller,
     request: SetPersonRequest,
 ) -> ApiResult<PersonCode> {
-    let SetPersonRequest { person, grant, disabled, reset, ttl_ms } = request;
-    let (user, name) = find_user(&*context.read_fresh().await?, &person)?;
-    let grant = grant.map(parse_grant).transpose()?;
-    let new_code =
-        if reset { Some(generate_code(context, &caller, ttl_ms, DEFAULT_CODE_TTL)?) } else { None };
+    let (user, name) = find_user(&*context.read_fresh().await?, &request.person)?;
+    let new_code = request
+        .reset
+        .then(|| generate_code(context, &caller, request.ttl_ms, DEFAULT_CODE_TTL))
+        .transpose()?;
     let (secret, code) = new_code.unzip();
-    let ttl_ms = code.as_ref().map_or(0, |code| code.ttl);
-    let command = Command::Access(Access::UpdateUser { user, grant, disabled, code, basis: None });
-    let no_change = context.propose_change(&caller, command).await?;
-    let code = secret.map(|code| code.reveal()).unwrap_or_default();
-    Ok(PersonCode { name, code, ttl_ms, no_change })
+    let no_change = merge::propose(context, &caller, |state| {
+        let stored = state.people.by_id.get(&user);
+        let grant = stored.map(|stored| merge_grant(&name, &stored.grant, &request)).transpose()?.flatten();
+        let (disabled, code) = (request.disabled, code.clone());
+        Ok(Command::Access(Access::UpdateUser { user, grant, disabled, code, basis: None }))
+    })
+    .await?;
+    let state = context.ledger.state();
+    Ok(PersonCode {
+        name,
+        code: secret.map(|code| code.reveal()).unwrap_or_default(),
+        ttl_ms: code.map_or(0, |code| code.ttl),
+        no_change,
+        person: state.people.by_id.get(&user).map(|user| user_view(&state, user, context.ledger.now())),
+    })
+}
+
+/// Returns a user's roles after a request, or `None` if the request does not concern them. Only `all_projects`
+/// makes the role of a user who is limited to projects cluster-wide.
+fn merge_grant(name: &str, stored: &Grant, request: &SetPersonRequest) -> ApiResult<Option<Grant>> {
+    let (given, removed) = (request.grant.clone().map(parse_grant).transpose()?, &request.remove_projects);
+    limits::check_names("project name", removed.iter())?;
+    let mut projects = match (stored, &given) {
+        (_, Some(Grant::Global(_))) if request.all_projects && removed.is_empty() => return Ok(given),
+        _ if request.all_projects => {
+            return Err(Status::invalid_argument(
+                "access to all projects needs a role, and no list of projects",
+            ));
+        }
+        (_, None) | (Grant::Global(_), _) if removed.is_empty() => return Ok(given),
+        (Grant::Global(_), _) => {
+            return Err(Status::invalid_argument(format!(
+                "{name} has a role in the whole cluster; name the projects that remain with --project"
+            )));
+        }
+        (Grant::Projects(projects), _) => projects.clone(),
+    };
+    match given {
+        Some(Grant::Global(role)) => projects.values_mut().for_each(|stored| *stored = role),
+        Some(Grant::Projects(given)) => projects.extend(given),
+        None => {}
+    }
+    if let Some(unknown) = removed.iter().find(|project| !projects.contains_key(*project)) {
+        return Err(Status::not_found(format!("{name} has no role in {unknown:?}, only {stored}")));
+    }
+    projects.retain(|project, _| !removed.contains(project));
+    if projects.is_empty() {
+        return Err(Status::invalid_argument(format!(
+            "{name} would have no project left; disable or remove the user instead"
+        )));
+    }
+    Ok(Some(Grant::Projects(projects)))
 }
 
 pub(crate) async fn remove_user(
@@ -221,7 +270,7 @@ pub(crate) async fn create_setup_code(
     let (code, record) = generate_code(context, &caller, request.ttl_ms, DEFAULT_SETUP_CODE_TTL)?;
     let ttl_ms = record.ttl;
     context.propose(&caller, Command::Access(Access::SetupCode(record))).await?;
-    Ok(PersonCode { name: String::new(), code: code.reveal(), ttl_ms, no_change: false })
+    Ok(PersonCode { code: code.reveal(), ttl_ms, ..PersonCode::default() })
 }
 
 /// Returns the stored result of an earlier request with the same idempotency key. Without this lookup, a

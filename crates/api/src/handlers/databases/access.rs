@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use temps_core::command::DatabaseRequest;
+use temps_core::command::{DatabaseRequest, NewLink};
 use temps_core::databases::{APP_ROLE, DatabaseView};
-use temps_core::model::{DatabaseRole, RotationStage};
+use temps_core::model::{self, ClusterState, DatabaseRole, RotationStage};
 use temps_wire::proto::{
     DatabaseChanged, DatabaseLink, DatabaseUrl, DatabaseUrlRequest, RotateDatabaseRequest,
 };
@@ -78,6 +78,17 @@ pub(super) fn role_of(link: &DatabaseLink) -> ApiResult<DatabaseRole> {
         (name, false) => Ok(DatabaseRole::Named(name.to_owned())),
         (_, true) => Err(Status::invalid_argument("a link has a role or is read-only; choose one of them")),
     }
+}
+
+/// Returns the link that `new` repeats: the one from the same variable to the same database.
+pub(super) fn stored_link<'a>(
+    state: &'a ClusterState,
+    database: &str,
+    new: &NewLink,
+) -> Option<&'a model::DatabaseLink> {
+    let environment = state.environment(&new.project, &new.environment)?;
+    let mut links = find(state, database).ok()?.database.links_of(environment.id);
+    links.find(|link| link.variable == new.link.variable)
 }
 
 /// Lists the applications that are linked to the database, omitting projects that the caller may not view.

@@ -1,19 +1,20 @@
-//! Validates and encrypts the settings of DNS and hosting providers.
+//! Merges, validates and encrypts the settings of DNS and hosting providers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use temps_core::model::{AcmeDns, Redacted};
+use temps_core::model::{AcmeDns, Provider};
 use temps_core::routing::host;
 use temps_core::text::{self, parse::dns};
-use temps_identity::seal::{DNS_PURPOSE, Seal};
+use temps_identity::seal::DNS_PURPOSE;
 use temps_wire::proto;
 use tonic::Status;
 use url::Url;
 
 use crate::context::ApiContext;
+use crate::handlers::merge;
 use crate::limits;
 use crate::result::ApiResult;
 
@@ -22,6 +23,8 @@ pub(crate) const DNS_PROVIDERS: &[&str] = &["cloudflare", "command", "hetzner", 
 pub(crate) const FLOATING_PROVIDERS: &[&str] = &["command", "digitalocean", "hetzner"];
 /// Maximum length of a setting's value.
 const MAX_VALUE_BYTES: usize = 4 << 10;
+
+type Settings = BTreeMap<String, String>;
 
 /// Returns the required and the optional settings of a provider.
 fn setting_keys(provider: &str) -> Option<(&'static [&'static str], &'static [&'static str])> {
@@ -39,25 +42,41 @@ fn setting_keys(provider: &str) -> Option<(&'static [&'static str], &'static [&'
     })
 }
 
-pub(crate) fn parse_acme_dns(context: &ApiContext, request: proto::AcmeDns) -> ApiResult<AcmeDns> {
-    let proto::AcmeDns { provider, zones, settings } = request;
-    let secret = encrypt_settings(context, ("DNS provider", DNS_PROVIDERS), &provider, settings)?;
+/// Merges the DNS settings of a request with the stored ones. The zones are also kept for another provider.
+pub(crate) fn merge_acme_dns(
+    context: &ApiContext,
+    request: &proto::AcmeDns,
+    stored: Option<&AcmeDns>,
+) -> ApiResult<AcmeDns> {
+    let stored_provider =
+        stored.map(|dns| Provider { name: dns.provider.clone(), secret: dns.secret.clone() });
+    let kind = ("DNS provider", DNS_PROVIDERS);
+    let provider =
+        merge_provider(context, kind, &request.provider, &request.settings, stored_provider.as_ref())?;
     let parse_zone = |zone: &String| {
         host::normalise(zone).map_err(|error| {
             Status::invalid_argument(format!("invalid domain {zone:?}: {error}; use the form example.com"))
         })
     };
-    Ok(AcmeDns { provider, zones: zones.iter().map(parse_zone).collect::<ApiResult<BTreeSet<_>>>()?, secret })
+    let zones = match stored {
+        Some(stored) if request.zones.is_empty() => stored.zones.clone(),
+        _ => request.zones.iter().map(parse_zone).collect::<ApiResult<_>>()?,
+    };
+    Ok(AcmeDns { provider: provider.name, zones, secret: provider.secret })
 }
 
-/// Validates and encrypts a provider's settings. `provider` must be in `supported`; `kind` names the type of
-/// provider in error messages.
-pub(crate) fn encrypt_settings(
+/// Merges a provider's settings with those stored for the same provider, and validates and encrypts them. The
+/// provider must be in `supported`; `kind` names the type of provider in error messages.
+pub(crate) fn merge_provider(
     context: &ApiContext,
     (kind, supported): (&str, &[&str]),
     provider: &str,
-    settings: BTreeMap<String, String>,
-) -> ApiResult<Redacted> {
+    given: &Settings,
+    stored: Option<&Provider>,
+) -> ApiResult<Provider> {
+    let stored = stored.filter(|stored| provider.is_empty() || stored.name == provider);
+    let provider = stored.map_or(provider, |stored| &stored.name);
+    let stored = stored.map(|stored| &stored.secret);
     let invalid_argument = Status::invalid_argument;
     let Some((required_keys, optional_keys)) =
         setting_keys(provider).filter(|_| supported.contains(&provider))
@@ -67,8 +86,9 @@ pub(crate) fn encrypt_settings(
             supported.join(", ")
         )));
     };
+    let stored_settings = stored.and_then(|stored| merge::open(context, DNS_PURPOSE, stored));
+    let settings = merge_settings(stored_settings.unwrap_or_default(), given).map_err(invalid_argument)?;
     limits::check_names("setting", settings.keys())?;
-    let settings: BTreeMap<_, _> = settings.into_iter().filter(|(_, value)| !value.is_empty()).collect();
     for (name, value) in &settings {
         limits::check_max_len("the setting", value, MAX_VALUE_BYTES)?;
         let is_env_var = provider == "command" && dns::is_variable(name);
@@ -89,13 +109,31 @@ pub(crate) fn encrypt_settings(
     }
     check_values(&settings).map_err(invalid_argument)?;
     let json = serde_json::to_string(&settings).map_err(|error| Status::internal(error.to_string()))?;
-    Seal::from_identity(&context.identity)
-        .seal(DNS_PURPOSE, &json)
-        .map_err(|error| Status::internal(error.to_string()))
+    Ok(Provider { name: provider.to_owned(), secret: merge::seal(context, DNS_PURPOSE, &json, stored)? })
+}
+
+/// Overlays the stored settings with the given ones, where an empty value clears a setting. Fails if a stored
+/// secret would be sent to a new receiver. A command's variable may be either of the two.
+fn merge_settings(mut stored: Settings, given: &Settings) -> Result<Settings, String> {
+    let is_receiver = |name: &str| matches!(name, "url" | "server" | "run") || dns::is_variable(name);
+    let is_secret =
+        |name: &str| matches!(name, "token" | "secret_key" | "key_secret") || dns::is_variable(name);
+    let changed_receiver = given
+        .iter()
+        .find(|(name, value)| is_receiver(name) && stored.get(*name).map_or("", String::as_str) != *value);
+    let kept_secret = stored.keys().find(|name| is_secret(name) && !given.contains_key(*name));
+    if let Some(((receiver, _), secret)) = changed_receiver.zip(kept_secret) {
+        return Err(format!(
+            "`{receiver}` changes, so the stored `{secret}` could reach another server; give `{secret}` again, or clear it with `{secret}=`"
+        ));
+    }
+    stored.extend(given.clone());
+    stored.retain(|_, value| !value.is_empty());
+    Ok(stored)
 }
 
 /// Checks the form of each value. Errors never repeat a secret.
-fn check_values(settings: &BTreeMap<String, String>) -> Result<(), String> {
+fn check_values(settings: &Settings) -> Result<(), String> {
     for (name, value) in settings {
         check_value(name, value).map_err(|reason| format!("invalid setting `{name}`: {reason}"))?;
     }
@@ -144,7 +182,29 @@ fn check_value(name: &str, value: &str) -> Result<(), String> {
 mod tests {
     use temps_wire::wording::address::parse_settings;
 
-    use super::check_values;
+    use super::{check_values, merge_settings};
+
+    #[test]
+    fn keeps_stored_settings_but_sends_no_stored_secret_to_a_new_receiver() {
+        let parse = |text: &str| parse_settings(&text.replace(' ', "\n")).unwrap();
+        for (stored, given, expected) in [
+            ("token=a url=x wait=5", "token=b", Ok("token=b url=x wait=5")),
+            ("token=a url=x wait=5", "wait= url=x", Ok("token=a url=x")),
+            ("token=a url=x wait=5", "token=b url=y", Ok("token=b url=y wait=5")),
+            ("run=/a KEY=k", "run=/b KEY=", Ok("run=/b")),
+            ("token=a url=x", "url=y", Err("give `token` again")),
+            ("token=a url=x", "url=", Err("give `token` again")),
+            ("access_key=a secret_key=b", "url=y", Err("give `secret_key` again")),
+            ("server=a key_name=n key_secret=s", "server=b", Err("give `key_secret` again")),
+            ("run=/a KEY=k", "run=/b", Err("give `KEY` again")),
+            ("run=/a KEY=k HOST=x", "HOST=y", Err("give `KEY` again")),
+        ] {
+            match (merge_settings(parse(stored), &parse(given)), expected) {
+                (Err(error), Err(expected)) => assert!(error.contains(expected), "{given}: {error}"),
+                (merged, expected) => assert_eq!(merged.ok(), expected.ok().map(parse), "{given}"),
+            }
+        }
+    }
 
     #[test]
     fn refuses_malformed_values_without_repeating_secrets() {

@@ -22,6 +22,7 @@ use super::lifecycle::check_scaling;
 use crate::auth::caller::{Caller, Principal};
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
+use crate::handlers::merge::{self, Unset};
 use crate::handlers::nodes;
 use crate::limits;
 use crate::problems::{self, Observed};
@@ -186,24 +187,34 @@ pub(crate) async fn set_variables(
     Ok(SetVariablesResponse { no_change: context.propose_change(&caller, command).await? })
 }
 
+/// `Retry-After` during maintenance mode, in seconds.
+const DEFAULT_RETRY_AFTER: u32 = 60;
+
 pub(crate) async fn set_maintenance(
     context: &ApiContext,
     caller: Caller,
     request: SetMaintenanceRequest,
 ) -> ApiResult<SetMaintenanceResponse> {
-    let SetMaintenanceRequest { project, environment, maintenance } = request;
+    let SetMaintenanceRequest { project, environment, maintenance, unset } = request;
     limits::check_environment(&project, &environment)?;
-    let new_maintenance = maintenance.map(|settings| Maintenance {
-        message: Some(settings.message).filter(|message| !message.is_empty()),
-        retry_after: settings.retry_after_s,
+    let has_message = maintenance.as_ref().is_some_and(|given| !given.message.is_empty());
+    let unset = Unset::new(&unset, &[("message", has_message)])?;
+    let stored = |state: &ClusterState| state.environment(&project, &environment)?.maintenance.clone();
+    let no_change = merge::propose(context, &caller, |state| {
+        let stored = stored(state).unwrap_or(Maintenance { message: None, retry_after: DEFAULT_RETRY_AFTER });
+        let on = maintenance.as_ref().map(|given| Maintenance {
+            message: unset.merge("message", &given.message, stored.message.as_ref()),
+            retry_after: if given.retry_after_s == 0 { stored.retry_after } else { given.retry_after_s },
+        });
+        let (project, environment) = (project.clone(), environment.clone());
+        Ok(Command::SetMaintenance { project, environment, on, basis: None })
+    })
+    .await?;
+    let maintenance = stored(&context.ledger.state()).map(|stored| temps_wire::proto::Maintenance {
+        message: stored.message.unwrap_or_default(),
+        retry_after_s: stored.retry_after,
     });
-    let no_change = context
-        .propose_change(
-            &caller,
-            Command::SetMaintenance { project, environment, on: new_maintenance, basis: None },
-        )
-        .await?;
-    Ok(SetMaintenanceResponse { no_change })
+    Ok(SetMaintenanceResponse { no_change, maintenance })
 }
 
 /// Returns the environments visible to the caller, filtered by project and environment name. An empty filter

@@ -1,165 +1,21 @@
-//! Handlers that connect, sync and disconnect repositories, and list the outcome of each commit.
+//! Handlers that sync and disconnect repositories, and list the outcome of each commit.
 
-use temps_core::command::{Command, NewRepository, RepositoryCommand};
-use temps_core::model::{
-    ClusterState, CommitOutcome, EnvironmentStatus, Forge, Repository as RepositoryState, RepositorySecret,
-    Role,
-};
+mod connect;
+
+use temps_core::command::{Command, RepositoryCommand};
+use temps_core::model::{ClusterState, CommitOutcome, EnvironmentStatus, Repository as RepositoryState};
 use temps_core::pushed_refs::PULL_PREFIX;
-use temps_identity::seal::{CHANNEL_PURPOSE, Seal};
 use temps_wire::proto::{
-    ConnectRepositoryRequest, ConnectRepositoryResponse, DisconnectRepositoryRequest, FollowedCommit,
-    ListRepositoriesRequest, ListRepositoriesResponse, Repository, RepositoryChanged, RepositoryProblem,
-    SyncRepositoryRequest,
+    DisconnectRepositoryRequest, FollowedCommit, ListRepositoriesRequest, ListRepositoriesResponse,
+    Repository, RepositoryChanged, RepositoryProblem, SyncRepositoryRequest,
 };
 use tonic::Status;
-use url::Url;
 
-use super::pushes::is_inside_repository;
+pub(crate) use self::connect::connect;
 use crate::auth::caller::{Caller, Principal};
-use crate::auth::scope::Scope;
 use crate::context::ApiContext;
-use crate::http::hooks;
 use crate::limits;
 use crate::result::ApiResult;
-
-/// Maximum size of a token or URL.
-const MAX_TEXT_BYTES: usize = 1_024;
-const MAX_PEM_BYTES: usize = 64 << 10;
-const MAX_APP_KEY_BYTES: usize = 8 << 10;
-
-pub(crate) async fn connect(
-    context: &ApiContext,
-    caller: Caller,
-    request: ConnectRepositoryRequest,
-) -> ApiResult<ConnectRepositoryResponse> {
-    let ConnectRepositoryRequest {
-        project,
-        url,
-        forge,
-        directory,
-        token,
-        user,
-        root,
-        allow_private,
-        api,
-        app_id,
-        app_key,
-    } = request;
-    limits::check_text_length("the project name", &project)?;
-    limits::check_text_length("the directory", &directory)?;
-    limits::check_max_len("the address", &url, MAX_TEXT_BYTES)?;
-    limits::check_max_len("the token", &token, MAX_TEXT_BYTES)?;
-    limits::check_text_length("the user", &user)?;
-    limits::check_max_len("the root certificate", &root, MAX_PEM_BYTES)?;
-    limits::check_max_len("the API address", &api, MAX_TEXT_BYTES)?;
-    limits::check_text_length("the app ID", &app_id)?;
-    limits::check_max_len("the app's private key", &app_key, MAX_APP_KEY_BYTES)?;
-    if allow_private {
-        // Only admins may use this option, because it lets the caller send requests to any machine in the
-        // nodes' private network.
-        context.authorize(
-            &caller,
-            Role::Admin,
-            Scope::Cluster,
-            "connecting a repository in a private network",
-        )?;
-    }
-    let (url, host) = parse_url(&url)?;
-    let forge = match forge.as_str() {
-        "" => Forge::from_host(&host).ok_or_else(|| {
-            Status::invalid_argument(format!(
-                "cannot detect the forge type of {host}; set --forge to `github`, `gitlab`, `forgejo`, `gitea`, `bitbucket` or `git` (`git` supports branches but not pull requests)"
-            ))
-        })?,
-        name => Forge::from_name(name).ok_or_else(|| {
-            let supported_forges = Forge::ALL.map(Forge::as_str).join(", ");
-            Status::invalid_argument(format!("unknown forge {name:?}; supported forges: {supported_forges}"))
-        })?,
-    };
-    let api_url = non_empty(api).map(|api| parse_api_url(forge, &api)).transpose()?;
-    if !app_id.is_empty() || !app_key.is_empty() {
-        check_app(forge, &app_id, &app_key)?;
-        if !token.is_empty() || !user.is_empty() {
-            return Err(Status::invalid_argument("a GitHub App needs no token and no user name; omit them"));
-        }
-    } else if forge != Forge::Git && token.is_empty() {
-        return Err(Status::invalid_argument(format!(
-            "{} requires an access token for pull requests; provide a token with read access to the repository and write access to commit statuses and comments",
-            forge.as_str()
-        )));
-    }
-    let directory = directory.trim_matches('/').to_owned();
-    if !is_inside_repository(&directory) {
-        return Err(Status::invalid_argument(format!(
-            "{directory:?} is not a valid directory within a repository"
-        )));
-    }
-    // The forge's webhook must survive a change of the URL. Its key can only trigger polls.
-    let signing_key = hooks::signing_secret(context, &context.ledger.state(), &project)
-        .unwrap_or_else(|| hooks::derive_secret(&context.identity, &project, &url));
-    let secret = RepositorySecret {
-        user: non_empty(user),
-        webhook_key: Some(signing_key.clone()),
-        token: non_empty(token),
-        app_key: non_empty(app_key),
-    };
-    let secret = serde_json::to_string(&secret).map_err(|error| Status::internal(error.to_string()))?;
-    let secret = Seal::from_identity(&context.identity).seal(CHANNEL_PURPOSE, &secret);
-    let repository = NewRepository {
-        project: project.clone(),
-        forge,
-        url,
-        directory,
-        secret: secret.map_err(|error| Status::internal(error.to_string()))?,
-        api_url,
-        app_id: non_empty(app_id),
-        root_cert: non_empty(root),
-        allow_private,
-        basis: None,
-    };
-    context.propose(&caller, Command::Repositories(RepositoryCommand::Connect(repository))).await?;
-    Ok(ConnectRepositoryResponse {
-        forge: forge.as_str().to_owned(),
-        webhook_path: hooks::webhook_path(&project),
-        webhook_secret: signing_key,
-        webhook_url: hooks::webhook_url(&context.ledger.state(), context.ledger.node(), &project),
-    })
-}
-
-fn non_empty(text: String) -> Option<String> {
-    Some(text).filter(|text| !text.is_empty())
-}
-
-fn check_app(forge: Forge, id: &str, key: &str) -> ApiResult<()> {
-    let problem = if forge != Forge::Github {
-        "only GitHub can be connected as an app; provide an access token instead"
-    } else if id.is_empty() || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'.') {
-        "the app ID is missing or invalid; copy the App ID or the Client ID from the app's settings on GitHub"
-    } else if !key.contains("PRIVATE KEY-----") {
-        "the app's private key is missing or not in PEM format; use the .pem file that GitHub generates in the app's settings"
-    } else {
-        return Ok(());
-    };
-    Err(Status::invalid_argument(problem))
-}
-
-fn parse_api_url(forge: Forge, input: &str) -> ApiResult<String> {
-    if forge == Forge::Git {
-        return Err(Status::invalid_argument("a plain git server has no API; specify the forge type"));
-    }
-    let is_base_url = |url: &Url| {
-        matches!(url.scheme(), "https" | "http")
-            && url.username().is_empty()
-            && [url.password(), url.query(), url.fragment()] == [None; 3]
-    };
-    let url = Url::parse(input.trim()).ok().filter(is_base_url).ok_or_else(|| {
-        Status::invalid_argument(
-            "the API address is invalid; use the form https://example.com/gitlab/api/v4, without credentials",
-        )
-    })?;
-    Ok(url.as_str().trim_end_matches('/').to_owned())
-}
 
 /// Refuses a connected repository's deployment to a stopped environment, because only a person may start it.
 pub(in crate::handlers) fn check_not_stopped(
@@ -175,33 +31,6 @@ pub(in crate::handlers) fn check_not_stopped(
         )));
     }
     Ok(())
-}
-
-/// Returns the clone URL and the host of a repository. Also accepts the SSH form
-/// `git@github.com:ann/shop.git`.
-fn parse_url(input: &str) -> ApiResult<(String, String)> {
-    let input = input.trim().trim_end_matches('/');
-    let invalid_url_error = || {
-        Status::invalid_argument(format!(
-            "{input:?} is not a repository URL; use the form https://github.com/ann/shop"
-        ))
-    };
-    let full_url = match input.strip_prefix("git@").and_then(|rest| rest.split_once(':')) {
-        Some((host, path)) => format!("https://{host}/{path}"),
-        None if !input.contains("://") => format!("https://{input}"),
-        None => input.to_owned(),
-    };
-    let url = Url::parse(&full_url).map_err(|_| invalid_url_error())?;
-    if !matches!(url.scheme(), "https" | "http") || url.path().trim_matches('/').is_empty() {
-        return Err(invalid_url_error());
-    }
-    if !url.username().is_empty() || url.password().is_some() {
-        return Err(Status::invalid_argument(
-            "the URL must not contain credentials; pass the token separately",
-        ));
-    }
-    let host = url.host_str().ok_or_else(invalid_url_error)?.to_owned();
-    Ok((url.as_str().trim_end_matches('/').to_owned(), host))
 }
 
 pub(crate) async fn list(
@@ -254,6 +83,8 @@ fn to_proto(state: &ClusterState, project: &str, repository: &RepositoryState) -
         problems: problems(state, project, repository),
         api: repository.api_url.clone().unwrap_or_default(),
         app_id: repository.app_id.clone().unwrap_or_default(),
+        allow_private: repository.allow_private,
+        has_root: repository.root_cert.is_some(),
     }
 }
 
@@ -320,23 +151,10 @@ async fn propose(
 
 #[cfg(test)]
 mod tests {
-    use super::{describe_ref, parse_url};
+    use super::describe_ref;
 
     #[test]
-    fn parses_common_repository_url_forms() {
-        for input in ["https://github.com/ann/shop", "github.com/ann/shop/", "git@github.com:ann/shop"] {
-            let parsed_url = parse_url(input).unwrap();
-            assert_eq!(
-                parsed_url,
-                ("https://github.com/ann/shop".to_owned(), "github.com".to_owned()),
-                "{input}"
-            );
-        }
-        for invalid_url in
-            ["shop", "https://github.com", "ssh://git@host/x", "https://ann:secret@github.com/ann/shop"]
-        {
-            assert!(parse_url(invalid_url).is_err(), "{invalid_url}");
-        }
+    fn describes_refs() {
         assert_eq!(describe_ref("refs/heads/feature/x"), "branch feature/x");
         assert_eq!(describe_ref("refs/pull/42"), "pull request 42");
     }

@@ -30,9 +30,14 @@ pub(crate) async fn set_secrets(
     limits::check_names("secret name", retire.iter())?;
     limits::check_names("secret name", withdraw.iter())?;
     let mut change = SecretsChange { project, environment, set: [].into(), remove, retire, withdraw };
-    for secret in new_secrets {
+    let state = context.read_fresh().await?;
+    let stored = state.environment(&change.project, &change.environment);
+    for mut secret in new_secrets {
         limits::check_text_length("the secret name", &secret.name)?;
         let name = secret.name.clone();
+        // A new value for a file must not take the file away from the application.
+        secret.file |=
+            stored.and_then(|e| e.secrets.get(&name)).is_some_and(|old| old.form == SecretForm::File);
         if change.set.insert(name.clone(), parse_secret(secret)?).is_some() {
             return Err(Status::invalid_argument(format!("the secret {name:?} is specified twice")));
         }

@@ -1,6 +1,7 @@
-//! Handlers for domains, their certificates, ACME settings and reachability checks.
+//! Handlers for domains, their certificates and reachability checks.
 
 mod access;
+mod acme;
 pub(crate) mod cluster;
 pub(crate) mod reach;
 
@@ -9,26 +10,25 @@ use std::time::Duration;
 
 use temps_core::command::Command;
 use temps_core::model::{
-    Acme, Certificate, CertificateId, CertificateOrder, CertificateOrigin, ClusterState, EnvironmentId,
-    Redacted, Role,
+    Certificate, CertificateId, CertificateOrder, CertificateOrigin, ClusterState, EnvironmentId, Role,
 };
 use temps_core::routing::domains::{self, DomainOrigin, can_get_certificate};
 use temps_core::routing::host;
 use temps_core::version::LogFormat;
 use temps_identity::certificate::{CertificateInfo, parse};
-use temps_identity::seal::{ACME_PURPOSE, CERT_KEY_PURPOSE, Seal};
+use temps_identity::seal::{CERT_KEY_PURPOSE, Seal};
 use temps_identity::token::Fingerprint;
 use temps_ledger::{Proposal, wall_clock};
 use temps_wire::proto::{
     self, AddDomainRequest, Domain, DomainChanged, ListDomainsRequest, ListDomainsResponse, Reached,
-    RemoveDomainRequest, SetAcmeRequest, VerifyDomainRequest, VerifyDomainResponse,
+    RemoveDomainRequest, VerifyDomainRequest, VerifyDomainResponse,
 };
 use temps_wire::states::{CertificateSource, DomainSource};
 use tonic::Status;
 
+pub(crate) use self::acme::set_acme;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
-use crate::handlers::nodes::providers;
 use crate::refusal::{ledger_status, rejection_status};
 use crate::result::ApiResult;
 use crate::{limits, views};
@@ -135,6 +135,8 @@ pub(crate) async fn list(
         root: redact(&acme.root_cert),
         dns: acme.dns.as_ref().map(|dns| dns.provider.clone()).unwrap_or_default(),
         dns_zones: acme.dns.iter().flat_map(|dns| dns.zones.clone()).collect(),
+        profile: acme.profile.clone().unwrap_or_default(),
+        has_external_account: acme.external_account.is_some(),
     });
     Ok(ListDomainsResponse { domains: domain_views, acme })
 }
@@ -206,59 +208,6 @@ pub(crate) async fn resolve_and_probe(
         addresses.into_iter().map(|address| probe_address(address, &host, ca_fingerprint)),
     )
     .await)
-}
-
-pub(crate) async fn set_acme(
-    context: &ApiContext,
-    caller: Caller,
-    request: SetAcmeRequest,
-) -> ApiResult<DomainChanged> {
-    let SetAcmeRequest { directory, email, terms_agreed, root, external_id, external_key, profile, dns } =
-        request;
-    limits::check_text_length("the directory", &directory)?;
-    limits::check_text_length("the address", &email)?;
-    limits::check_max_len("the root certificate", &root, MAX_PEM_BYTES)?;
-    if directory.is_empty() {
-        return propose_change(context, &caller, Command::SetAcme { acme: None, basis: None }).await;
-    }
-    if !terms_agreed {
-        return Err(Status::invalid_argument(
-            "you must agree to the ACME server's terms of service before certificates can be ordered",
-        ));
-    }
-    let contact = match email.as_str() {
-        "" => None,
-        email if email.contains('@') && email.bytes().all(|b| b.is_ascii_graphic()) => {
-            Some(format!("mailto:{email}"))
-        }
-        email => return Err(Status::invalid_argument(format!("{email:?} is not a valid email address"))),
-    };
-    let external_account = match (external_id.as_str(), external_key.as_str()) {
-        ("", "") => None,
-        (id, key) => Some(encrypt_external_account(context, id, key)?),
-    };
-    limits::check_text_length("the profile", &profile)?;
-    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
-    let (root_cert, profile) = (non_empty(root), non_empty(profile));
-    let dns = dns.map(|dns| providers::parse_acme_dns(context, dns)).transpose()?;
-    let acme = Acme { directory, contact, root_cert, account: None, external_account, profile, dns };
-    propose_change(context, &caller, Command::SetAcme { acme: Some(acme), basis: None }).await
-}
-
-/// Validates and encrypts the credentials of an ACME external account binding.
-fn encrypt_external_account(context: &ApiContext, id: &str, key: &str) -> ApiResult<Redacted> {
-    limits::check_text_length("the external account id", id)?;
-    limits::check_text_length("the external account key", key)?;
-    let key = key.trim().trim_end_matches('=');
-    let is_valid_key =
-        !key.is_empty() && key.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
-    if id.is_empty() || id.contains(char::is_whitespace) || !is_valid_key {
-        return Err(Status::invalid_argument(
-            "use the external account credentials as issued by the CA: an id without spaces, and a key of letters, digits, `-` and `_`",
-        ));
-    }
-    let ciphertext = Seal::from_identity(&context.identity).seal(ACME_PURPOSE, &format!("{id} {key}"));
-    ciphertext.map_err(|e| Status::internal(e.to_string()))
 }
 
 async fn propose_change(context: &ApiContext, caller: &Caller, command: Command) -> ApiResult<DomainChanged> {

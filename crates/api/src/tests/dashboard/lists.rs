@@ -86,16 +86,25 @@ async fn edits_user_permissions() {
         &["<td>viewer in blog, deployer in shop</td>", "<td>u2</td>", prefilled_input],
     );
 
-    let admin_fields = [("name", "bob"), ("role", "admin"), ("projects", "")];
+    let shown = ("was.projects", "blog=viewer, shop=deployer");
+    let fields = [("name", "bob"), ("role", "viewer"), ("projects", "shop=admin"), shown];
+    assert_contains(
+        &user.submit_and_follow("/access/grant-person", &fields).await,
+        &["updated: admin in shop."],
+    );
+    let admin_fields = [("name", "bob"), ("role", "admin"), ("projects", ""), ("was.projects", "shop=admin")];
     let page = user.submit_and_follow("/access/grant-person", &admin_fields).await;
-    assert_contains(&page, &["User bob was updated."]);
+    assert_contains(&page, &["User bob was updated: admin."]);
     assert_not_contains(&page, &["viewer in blog"]);
     assert_contains(
         &user.submit_and_follow("/access/grant-person", &admin_fields).await,
         &["Nothing was changed for bob."],
     );
     let page = user.submit_and_follow("/access/set-person", &[("name", "bob"), ("disable", "1")]).await;
-    assert_contains(&page, &["User bob was updated.", "disabled</span>", "<option selected>admin</option>"]);
+    assert_contains(
+        &page,
+        &["User bob was updated: admin.", "disabled</span>", "<option selected>admin</option>"],
+    );
     for (projects, expected_text) in [
         ("shop=king", "unknown role &#34;king&#34;"),
         ("shop, shop=admin", "the project &#34;shop&#34; is listed twice"),
@@ -286,6 +295,12 @@ async fn shows_domain_origin_and_failed_renewal() {
     );
     let root_cert = cluster.log.state().tls.acme.clone().unwrap().root_cert.unwrap();
     assert_eq!(root_cert, "-----BEGIN\nCERTIFICATE-----\n");
+    // An outdated page changes only the field that was edited in it.
+    let shown =
+        [("email", "ops@example.com"), ("was.email", "ops@example.com"), ("root", ""), ("was.root", "PEM")];
+    let page = user.submit_and_follow("/domains/acme", &shown).await;
+    assert_contains(&page, &["with the contact address tls@example.com."]);
+    assert_contains(&user.submit_and_follow("/domains/acme", &shown[..2]).await, &["Nothing was changed"]);
 }
 
 #[tokio::test]

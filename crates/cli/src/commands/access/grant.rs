@@ -35,7 +35,7 @@ impl Role {
 /// Flags that grant a role for the whole cluster or for specific projects.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct GrantArgs {
-    /// The role, for the whole cluster or for the projects given with --project
+    /// The role; with --project, only in those projects
     #[arg(long, value_enum)]
     role: Option<Role>,
     /// Limit access to this project, optionally with its own role; can be repeated

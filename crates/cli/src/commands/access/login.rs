@@ -8,6 +8,7 @@ use temps_project::text_file;
 use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
 
 use super::grant;
+use crate::commands::context::first_free;
 use crate::commands::nodes::known_nodes;
 use crate::commands::{Console, SecretArg, context, versions};
 use crate::connection;
@@ -53,12 +54,34 @@ pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -
     let context_name =
         console.settings.globals.context.clone().or_else(|| console.settings.env_vars.get("TEMPS_CONTEXT"));
     let context_name = context_name.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned());
+    keep_other_cluster(console, &context_name, &token)?;
     console.settings.user_file.context = Some(context_name.clone());
     save(console, &context_name, args.endpoints, &token)?;
     let nodes = known_nodes::refresh(console, &client, &context_name).await;
     note_version_difference(console, &nodes);
     context::warn_if_overridden(console, &context_name);
     print_identity(console, &identity, Some(&context_name))
+}
+
+/// Copies a context to a free name if it belongs to another cluster than `token`, because its token may be the only
+/// one of that cluster.
+fn keep_other_cluster(console: &mut Console, context: &str, token: &ApiToken) -> Result<(), Failure> {
+    let tokens = Credentials::load(&console.settings.paths.credentials)?.tokens;
+    let saved = tokens.get(context).and_then(|text| text.parse::<ApiToken>().ok());
+    let contexts = &console.settings.user_file.contexts;
+    let Some((saved, Context { endpoints })) = saved.zip(contexts.get(context).cloned()) else {
+        return Ok(());
+    };
+    if saved.fingerprint() == token.fingerprint() {
+        return Ok(());
+    }
+    let is_free = |name: &str| tokens.get(name).is_none_or(|text| *text == saved.reveal());
+    let name = first_free(&format!("{context}-previous"), is_free);
+    save(console, &name, endpoints, &saved)?;
+    console.screen.note(&escape(&format!(
+        "The context {context} belonged to another cluster. That login is now the context {name}."
+    )));
+    Ok(())
 }
 
 pub(in crate::commands) fn save(

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::access::AccountStatus;
+use temps_core::version::FORMAT_0_18;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     AddPersonRequest, CreateSetupCodeRequest, ListPeopleRequest, Person, PersonCode, RemovePersonRequest,
@@ -13,7 +14,7 @@ use temps_wire::wording::responses;
 
 use super::grant::{self, GrantArgs, format_time_left, parse_days};
 use super::tokens;
-use crate::commands::Console;
+use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -38,9 +39,12 @@ pub enum PeopleCommand {
     List,
     /// Change a user's role, disable the account or reset the password
     #[command(
-        after_help = "Only the given options are changed. --disable and --reset-password end the user's sessions. The last admin cannot \
+        after_help = "Only the given options are changed. --role changes the role wherever the user has one. --project sets the role \
+        in that project and keeps the user's other projects; a user with a cluster-wide role is limited to it.\n\n\
+        --disable and --reset-password end the user's sessions. The last admin cannot \
         be disabled or given another role: create another admin first.\n\n\
-        Examples:\n  temps people set anna@example.com --role viewer\n  temps people set ben --disable\n  temps people set ben --reset-password"
+        Examples:\n  temps people set anna@example.com --role viewer\n  temps people set ben --project blog=deployer --remove-project shop\n  \
+        temps people set ben --role admin --all-projects\n  temps people set ben --reset-password"
     )]
     Set {
         /// The user's name, or their ID such as u3
@@ -48,6 +52,12 @@ pub enum PeopleCommand {
         name: String,
         #[command(flatten)]
         grant: GrantArgs,
+        /// Give --role for the whole cluster to a user who is limited to projects
+        #[arg(long, requires = "role", conflicts_with_all = ["projects", "remove_project"])]
+        all_projects: bool,
+        /// Take away the user's role in this project; can be repeated
+        #[arg(long, value_name = "NAME")]
+        remove_project: Vec<String>,
         /// Prevent the user from signing in
         #[arg(long, conflicts_with_all = ["enable", "reset_password"])]
         disable: bool,
@@ -85,7 +95,16 @@ pub(in crate::commands) async fn run(console: &mut Console, command: PeopleComma
     match command {
         PeopleCommand::Add { name, grant, ttl } => add(console, name, &grant, ttl).await,
         PeopleCommand::List => list(console).await,
-        PeopleCommand::Set { name, grant, disable, enable, reset_password, ttl } => {
+        PeopleCommand::Set {
+            name,
+            grant,
+            all_projects,
+            remove_project,
+            disable,
+            enable,
+            reset_password,
+            ttl,
+        } => {
             grant.warn_about_unused_role(&mut console.screen);
             let request = SetPersonRequest {
                 person: name,
@@ -93,6 +112,8 @@ pub(in crate::commands) async fn run(console: &mut Console, command: PeopleComma
                 disabled: (disable || enable).then_some(disable),
                 reset: reset_password,
                 ttl_ms: ttl_millis(ttl)?,
+                all_projects,
+                remove_projects: remove_project,
             };
             update(console, request).await
         }
@@ -204,24 +225,34 @@ fn to_json(user: &Person) -> Value {
 }
 
 async fn update(console: &mut Console, request: SetPersonRequest) -> Result<Code, Failure> {
-    if request.grant.is_none() && request.disabled.is_none() && !request.reset {
+    let changes_roles = request.grant.is_some() || !request.remove_projects.is_empty();
+    if !changes_roles && request.disabled.is_none() && !request.reset {
         return Err(Failure::usage("nothing to change")
-            .help("pass --role, --project, --disable, --enable or --reset-password"));
+            .help("pass --role, --project, --remove-project, --disable, --enable or --reset-password"));
+    }
+    if changes_roles && !request.all_projects {
+        versions::require(console, FORMAT_0_18, "changing some of a user's roles").await?;
     }
     let response = console.client()?.send(&request, Api::set_person).await?;
-    let name = escape(&response.name);
+    let (name, user) = (escape(&response.name), response.person.as_ref());
+    let result = user.map_or_else(String::new, |user| {
+        format!(": {}{}", grant::describe(user.grant.as_ref()), if user.disabled { "; disabled" } else { "" })
+    });
     if console.screen.is_json() {
+        let (role, projects) = grant::to_json(user.and_then(|user| user.grant.as_ref()));
         let value = json!({
             "person": response.name, "no_change": response.no_change, "code": text_or_null(&response.code),
             "code_expires_in_ms": Some(response.ttl_ms).filter(|ttl| *ttl > 0),
+            "role": role, "projects": projects, "disabled": user.map(|user| user.disabled),
         });
         console.screen.print_json(&value)?;
     } else if request.reset {
+        console.screen.note(&format!("{name} was updated{result}."));
         show_code(console, &response, &format!("{name} can set a new password with this code"))?;
     } else if response.no_change {
-        console.screen.print(&format!("{name} already has these settings."))?;
+        console.screen.print(&format!("{name} already has these settings{result}."))?;
     } else {
-        console.screen.print(&format!("{name} was updated."))?;
+        console.screen.print(&format!("{name} was updated{result}."))?;
     }
     Ok(Code::Success)
 }

@@ -45,7 +45,18 @@ pub(super) fn describe_link(database: &Database, link: &DatabaseLink) -> String 
         "" => format!("secret {variable}"),
         direct => format!("secrets {variable} and {direct}"),
     };
-    escape(&format!("{application} gets the {secrets} with its next deployment or `temps restart`."))
+    let kept = match recorded {
+        Some(recorded) if recorded.read_only && !link.read_only => " It stays read-only.".to_owned(),
+        Some(recorded) if !recorded.role.is_empty() && link.role.is_empty() => {
+            format!(" It keeps the role {}.", recorded.role)
+        }
+        _ => String::new(),
+    };
+    let pool =
+        if recorded.is_some_and(|recorded| recorded.pool && !link.pool) { " It keeps the pool." } else { "" };
+    escape(&format!(
+        "{application} gets the {secrets} with its next deployment or `temps restart`.{kept}{pool}"
+    ))
 }
 
 pub(super) async fn fetch_url(

@@ -217,7 +217,8 @@ pub struct LinkArgs {
     /// Give the application a read-only login
     #[arg(long, requires = "project", conflicts_with = "role")]
     pub(super) read_only: bool,
-    /// Overwrite the application's URL variable if it already has a value
+    /// Overwrite the application's URL variable if it already has a value. An existing link then keeps
+    /// neither its role nor the pool
     #[arg(long, requires = "project")]
     pub(super) replace: bool,
 }

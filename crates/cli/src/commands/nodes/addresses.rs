@@ -29,7 +29,7 @@ const PROVIDER_TIMEOUT: Duration = Duration::from_secs(100);
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum AddressCommand {
-    /// Add an address, or replace its settings
+    /// Add an address, or change the given settings of an existing one
     #[command(after_help = ADD_HELP)]
     Add(AddArgs),
     /// List addresses and the nodes they point to
@@ -54,6 +54,9 @@ pub struct AddArgs {
     address: String,
     #[command(flatten)]
     method: MethodArgs,
+    /// Return a setting to its default. For a provider's setting, write NAME= in the settings file
+    #[arg(long, value_name = "SETTING", value_parser = ["interface"])]
+    unset: Vec<String>,
 }
 
 // Flags that choose how a public address is routed to healthy nodes. Do not make this a doc comment, because
@@ -121,6 +124,7 @@ impl MethodArgs {
             method: method.to_owned(),
             interface: self.interface.unwrap_or_default(),
             provider,
+            unset: Vec::new(),
             settings: self
                 .settings_file
                 .map(|file| read_settings(console, &file))
@@ -131,7 +135,7 @@ impl MethodArgs {
 }
 
 async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
-    let request = args.method.into_request(console, args.address)?;
+    let request = AddAddressRequest { unset: args.unset, ..args.method.into_request(console, args.address)? };
     let client = console.client()?;
     client.send(&request, Api::add_address).await?;
     let address = wait_until_settled(&client, &request.address).await?;
@@ -142,6 +146,7 @@ async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
     check_works(&address)?;
     if !console.screen.is_json() {
         console.screen.print(&format!("{name} points to {}.", escape(&address::nodes(&address))))?;
+        console.screen.note(&format!("Method: {}", escape(&address::method(&address))));
     }
     for obstacle in &address.obstacles {
         console.screen.warn(&format!("{name} cannot fail over to {}", escape(obstacle)));
@@ -232,6 +237,7 @@ fn to_json(address: &PublicAddress) -> Value {
         "address": address.address,
         "method": address.method,
         "provider": json::text_or_null(&address.provider),
+        "interface": json::text_or_null(&address.interface),
         "nodes": address.nodes,
         "moving": address.moving,
         "problem": json::text_or_null(&address.problem),

@@ -1,16 +1,14 @@
 //! `temps cluster`: status, join tokens, upgrades, the setup code and certificates.
 
+mod acme;
 mod domain;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::version::{LIFECYCLE_FORMAT, PREVIEWS_FORMAT};
 use temps_wire::client::Api;
 use temps_wire::proto::{
-    AcmeDns, ClusterStatusRequest, ClusterStatusResponse, CreateJoinTokenRequest, ListDomainsRequest,
-    SetAcmeRequest, UpgradeClusterRequest,
+    ClusterStatusRequest, ClusterStatusResponse, CreateJoinTokenRequest, UpgradeClusterRequest,
 };
 use temps_wire::wording::machine;
 
@@ -18,8 +16,7 @@ use super::servers::create;
 use super::{addresses, authority, render_table};
 use crate::commands::access::people;
 use crate::commands::backups::recovery_key;
-use crate::commands::routing::domains;
-use crate::commands::{Console, parse_duration, versions};
+use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::json;
 use crate::screen::escape;
@@ -69,47 +66,7 @@ pub enum ClusterCommand {
     /// Rotate the certificate authority that clients use to verify the cluster
     RotateCa(authority::RotateCaArgs),
     /// Order certificates for all domains from Let's Encrypt or another ACME server
-    #[command(after_help = "Without options, shows the configured ACME server.\n\n\
-        Examples:\n  temps cluster acme --email ops@example.com --agree-to-terms\n  temps cluster acme --off")]
-    Acme(AcmeArgs),
-}
-
-#[derive(Clone, Debug, clap::Args)]
-pub struct AcmeArgs {
-    /// Contact email address for the ACME account
-    #[arg(long, value_name = "ADDRESS", requires = "agree_to_terms")]
-    email: Option<String>,
-    /// Directory URL of the ACME server; defaults to Let's Encrypt
-    #[arg(long, value_name = "URL", requires = "agree_to_terms")]
-    directory: Option<String>,
-    /// File containing the ACME server's root certificate, if it is not publicly trusted
-    #[arg(long, value_name = "FILE", requires = "agree_to_terms")]
-    root: Option<PathBuf>,
-    /// Key ID for external account binding (EAB)
-    #[arg(long, value_name = "ID", requires = "eab_key_file")]
-    eab_kid: Option<String>,
-    /// File containing the key for external account binding (EAB)
-    #[arg(long, value_name = "FILE", requires = "eab_kid")]
-    eab_key_file: Option<PathBuf>,
-    /// The certificate profile, if the server offers several, such as shortlived
-    #[arg(long, value_name = "NAME", requires = "agree_to_terms")]
-    profile: Option<String>,
-    /// Validate domains with DNS records, which allows wildcard certificates: cloudflare, hetzner, route53,
-    /// rfc2136, command
-    #[arg(long, value_name = "PROVIDER", requires = "dns_file")]
-    dns: Option<String>,
-    /// File with DNS provider settings, one NAME=VALUE per line (such as token=…); - for stdin
-    #[arg(long, value_name = "FILE", requires = "dns")]
-    dns_file: Option<PathBuf>,
-    /// Use DNS validation only for this domain and its subdomains; can be repeated
-    #[arg(long, value_name = "DOMAIN", requires = "dns")]
-    dns_zone: Vec<String>,
-    /// Agree to the ACME server's terms of service
-    #[arg(long)]
-    agree_to_terms: bool,
-    /// Stop ordering certificates; existing ones stay valid until they expire
-    #[arg(long, conflicts_with = "agree_to_terms")]
-    off: bool,
+    Acme(acme::AcmeArgs),
 }
 
 pub(in crate::commands) async fn run(
@@ -127,7 +84,7 @@ pub(in crate::commands) async fn run(
         ClusterCommand::Upgrade(consent) => upgrade(console, consent).await,
         ClusterCommand::Ca => authority::print_certificates(console).await,
         ClusterCommand::RotateCa(args) => authority::rotate(console, args).await,
-        ClusterCommand::Acme(acme) => self::acme(console, acme).await,
+        ClusterCommand::Acme(args) => acme::run(console, args).await,
     }
 }
 
@@ -217,77 +174,6 @@ async fn create_join_token(console: &mut Console, ttl: Duration, uses: u32) -> R
             .screen
             .note(&format!("{}; the token is shown only once.", machine::join_token_summary(ttl_ms, uses)));
         console.screen.print(&escape(&token))?;
-    }
-    Ok(Code::Success)
-}
-
-pub(super) const LETS_ENCRYPT_DIRECTORY_URL: &str = "https://acme-v02.api.letsencrypt.org/directory";
-
-async fn acme(console: &mut Console, args: AcmeArgs) -> Result<Code, Failure> {
-    let AcmeArgs {
-        email,
-        directory,
-        root,
-        eab_kid,
-        eab_key_file,
-        profile,
-        dns,
-        dns_file,
-        dns_zone,
-        agree_to_terms,
-        off,
-    } = args;
-    if agree_to_terms || off {
-        let dns = match (dns, dns_file) {
-            (Some(provider), Some(file)) => Some(AcmeDns {
-                provider,
-                zones: dns_zone,
-                settings: addresses::read_settings(console, &file)?,
-            }),
-            _ => None,
-        };
-        let root = match root {
-            Some(path) => domains::read_pem(console, &path)?,
-            None => String::new(),
-        };
-        let external_key = match eab_key_file {
-            Some(path) => domains::read_pem(console, &path)?.trim().to_owned(),
-            None => String::new(),
-        };
-        let directory = directory.unwrap_or_else(|| LETS_ENCRYPT_DIRECTORY_URL.to_owned());
-        let request = SetAcmeRequest {
-            directory: if off { String::new() } else { directory },
-            email: email.unwrap_or_default(),
-            terms_agreed: agree_to_terms,
-            root,
-            external_id: eab_kid.unwrap_or_default(),
-            external_key,
-            profile: profile.unwrap_or_default(),
-            dns,
-        };
-        if request.dns.is_some() {
-            versions::require(console, PREVIEWS_FORMAT, "DNS validation").await?;
-        } else if !request.external_id.is_empty() || !request.profile.is_empty() {
-            versions::require(console, LIFECYCLE_FORMAT, "--eab-kid or --profile").await?;
-        }
-        console.client()?.send(&request, Api::set_acme).await?;
-    }
-    let request = ListDomainsRequest::default();
-    let acme = console.client()?.send(&request, Api::list_domains).await?.acme;
-    if console.screen.is_json() {
-        let acme =
-            acme.map(|acme| json!({ "directory": acme.directory, "contact": json::text_or_null(&acme.contact), "dns": json::text_or_null(&acme.dns) }));
-        console.screen.print_json(&json!({ "acme": acme }))?;
-    } else {
-        console.screen.print(&match acme {
-            Some(acme) if !acme.dns.is_empty() => format!(
-                "Certificates are ordered from {}, using DNS validation through {}.",
-                escape(&acme.directory),
-                escape(&acme.dns)
-            ),
-            Some(acme) => format!("Certificates are ordered from {}.", escape(&acme.directory)),
-            None => "Automatic certificate ordering is off.".to_owned(),
-        })?;
     }
     Ok(Code::Success)
 }

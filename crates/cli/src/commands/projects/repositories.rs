@@ -34,7 +34,7 @@ pub enum RepositoriesCommand {
     #[command(
         after_help = "The cluster polls the repository every minute. Branches are deployed to the environments under [push] in \
         temps.toml; pull requests get previews. The token needs permission to read the repository and to write commit statuses and \
-        comments.\n\nExamples:\n  temps repositories connect github.com/ann/shop -p shop --token-file token.txt\n  \
+        comments.\n\nFor a project that has a repository, only the given settings are changed.\n\nExamples:\n  temps repositories connect github.com/ann/shop -p shop --token-file token.txt\n  \
         temps repositories connect github.com/ann/shop -p shop --app-id 123456 --app-key-file app.pem\n  \
         temps repositories connect https://git.example.com/ann/shop --forge forgejo --token-file token.txt"
     )]
@@ -58,8 +58,8 @@ pub enum RepositoriesCommand {
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct ConnectArgs {
-    /// Repository URL, such as https://github.com/ann/shop
-    url: String,
+    /// Repository URL, such as https://github.com/ann/shop; defaults to the connected one
+    url: Option<String>,
     /// The type of git server: github, gitlab, forgejo, gitea, bitbucket, or git (branches only). Detected
     /// automatically for well-known hosts
     #[arg(long, value_name = "NAME")]
@@ -89,6 +89,9 @@ pub struct ConnectArgs {
     /// Allow a server on a private network, even without TLS
     #[arg(long)]
     allow_private: bool,
+    /// Clear a setting of the connected repository; can be repeated
+    #[arg(long, value_name = "SETTING", value_parser = ["directory", "token", "user", "root", "allow-private", "api"])]
+    unset: Vec<String>,
     #[command(flatten)]
     project: ProjectArg,
 }
@@ -140,7 +143,7 @@ fn connect_request(console: &mut Console, args: ConnectArgs) -> Result<ConnectRe
     let root = args.root.map(|root| domains::read_pem(console, &root)).transpose()?;
     Ok(ConnectRepositoryRequest {
         project: console.project(&args.project.into())?,
-        url: args.url,
+        url: args.url.unwrap_or_default(),
         forge: args.forge.unwrap_or_default(),
         directory: args.directory.unwrap_or_default(),
         token,
@@ -150,6 +153,7 @@ fn connect_request(console: &mut Console, args: ConnectArgs) -> Result<ConnectRe
         api: args.api.unwrap_or_default(),
         app_id: args.app_id.unwrap_or_default(),
         app_key,
+        unset: args.unset.iter().map(|name| name.replace('-', "_")).collect(),
     })
 }
 
@@ -165,6 +169,9 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
         }
     }
     let previous = fetch_repositories(console).await?.into_iter().find(|r| r.project == request.project);
+    if previous.is_none() && request.url.is_empty() {
+        return Err(Failure::usage(format!("{} has no repository yet; give its URL", request.project)));
+    }
     let response = console.client()?.send(&request, Api::connect_repository).await?;
     // Wait for the first poll, so that a wrong token or URL is reported immediately.
     let deadline = Instant::now() + FIRST_POLL_TIMEOUT;
@@ -217,6 +224,11 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
             "project": request.project,
             "url": repository.url,
             "forge": response.forge,
+            "directory": text_or_null(&repository.directory),
+            "api": text_or_null(&repository.api),
+            "app_id": text_or_null(&repository.app_id),
+            "allow_private": repository.allow_private,
+            "has_root": repository.has_root,
             "checked": is_checked(&repository),
             "webhook_url": webhook_url,
             "webhook_path": response.webhook_path,
@@ -225,6 +237,7 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
         return Ok(Code::Success);
     }
     console.screen.print(&format!("Connected {} to {}.", request.project, escape(&repository.url)))?;
+    console.screen.note(&escape(&describe_settings(&repository)));
     console.screen.note(&format!(
         "The cluster polls for new commits every minute. To deploy immediately, add this webhook to the repository, with push events and pull request events enabled:\n  \
          URL     {}\n  Secret  {}",
@@ -232,6 +245,20 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
         escape(&response.webhook_secret)
     ));
     Ok(Code::Success)
+}
+
+fn describe_settings(repository: &Repository) -> String {
+    let Repository { forge, directory, api, app_id, has_root, allow_private, .. } = repository;
+    let settings = [
+        (true, format!("forge {forge}")),
+        (!directory.is_empty(), format!("directory {directory}")),
+        (!api.is_empty(), format!("API {api}")),
+        (!app_id.is_empty(), format!("GitHub App {app_id}")),
+        (*has_root, "your root certificate".to_owned()),
+        (*allow_private, "private network allowed".to_owned()),
+    ];
+    let settings: Vec<_> = settings.into_iter().filter_map(|(is_set, text)| is_set.then_some(text)).collect();
+    format!("Settings: {}.", settings.join(", "))
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {

@@ -34,7 +34,8 @@ pub enum SecretsCommand {
         /// File containing the value; defaults to stdin
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Provide the secret as the file /run/secrets/NAME instead of an environment variable
+        /// Provide the secret as the file /run/secrets/NAME instead of an environment variable. It stays a
+        /// file until you remove it
         #[arg(long)]
         as_file: bool,
         /// Accept an empty value

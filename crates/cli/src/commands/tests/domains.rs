@@ -67,7 +67,9 @@ async fn verify_succeeds_only_if_every_address_reaches_cluster() {
 #[tokio::test]
 async fn acme_requires_explicit_agreement_to_terms() {
     let user = TestUser::new().await;
-    assert!(!is_valid_command("cluster acme --email a@shop.example"));
+    assert!(!is_valid_command("cluster acme --directory https://acme.example"));
+    let output = user.run("cluster acme --email a@shop.example").await;
+    assert!(output.code == 2 && output.stderr.contains("--agree-to-terms"), "{output:?}");
     assert_eq!(user.run("cluster acme").await.stdout, "Automatic certificate ordering is off.\n");
     let output = user.run("cluster acme --email a@shop.example --agree-to-terms").await;
     assert!(
@@ -77,6 +79,7 @@ async fn acme_requires_explicit_agreement_to_terms() {
     );
     let request = user.cluster().acme.clone().unwrap();
     assert_eq!((request.email.as_str(), request.terms_agreed), ("a@shop.example", true));
+    assert_eq!(user.run("cluster acme --agree-to-terms").await.stdout, output.stdout);
     assert_eq!(user.run("cluster acme --off").await.stdout, "Automatic certificate ordering is off.\n");
 }
 

@@ -215,7 +215,7 @@ fn log_in(
         _ if is_free(&current.value) && !current.value.starts_with(REHEARSAL_CONTEXT) => &current.value,
         (_, domain) => domain.as_deref().unwrap_or("recovered"),
     };
-    let context = plan::first_free(context, is_free);
+    let context = crate::commands::context::first_free(context, is_free);
     if !args.backups.rehearse {
         console.settings.user_file.context = Some(context.clone());
     }

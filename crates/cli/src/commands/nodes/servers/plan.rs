@@ -8,6 +8,7 @@ use temps_project::names;
 use super::machine::Machine;
 use super::{API_PORT, Problems, known_machines};
 use crate::commands::Console;
+use crate::commands::context::first_free;
 use crate::exit::{Code, Failure};
 use crate::screen::Table;
 
@@ -60,13 +61,6 @@ fn free_name(host_name: &str, taken: &[String]) -> String {
         && names::check("node", &format!("{base}-99")).and(names::check("node", &base)).is_ok();
     let base = if is_usable { base } else { "node".to_owned() };
     first_free(&base, |name| !taken.iter().any(|other| other == name))
-}
-
-/// Returns the first unused name in the sequence `base`, `base-2`, `base-3` and so on.
-pub(super) fn first_free(base: &str, is_free: impl Fn(&str) -> bool) -> String {
-    let mut names =
-        std::iter::once(base.to_owned()).chain((2..u32::MAX).map(|number| format!("{base}-{number}")));
-    names.find(|name| is_free(name)).unwrap_or_default()
 }
 
 impl NewNode {

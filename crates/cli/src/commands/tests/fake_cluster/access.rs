@@ -66,7 +66,7 @@ pub(in super::super) fn audit_chain() -> Vec<AuditEntry> {
 }
 
 fn password_code(name: &str, ttl_ms: u64) -> PersonCode {
-    PersonCode { name: name.to_owned(), code: "tempscode1.x.y".to_owned(), ttl_ms, no_change: false }
+    PersonCode { name: name.to_owned(), code: "tempscode1.x.y".to_owned(), ttl_ms, ..PersonCode::default() }
 }
 
 impl FakeNode {

@@ -62,7 +62,7 @@ impl FakeNode {
     ) -> Reply<SetMaintenanceResponse> {
         let mut cluster = self.record_call("set_maintenance", &request)?;
         cluster.maintenance = request.into_inner().maintenance;
-        Ok(Response::new(SetMaintenanceResponse { no_change: cluster.no_change }))
+        Ok(Response::new(SetMaintenanceResponse { no_change: cluster.no_change, maintenance: None }))
     }
 
     pub(super) fn list_assets(&self, request: Request<ListAssetsRequest>) -> Reply<ListAssetsResponse> {

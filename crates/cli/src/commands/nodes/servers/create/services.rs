@@ -8,11 +8,11 @@ use temps_wire::proto::{
     AddAddressRequest, AddBackupPlaceRequest, BackupPlace, ListBackupPlacesRequest, ListDomainsRequest,
     SetAcmeRequest,
 };
+use temps_wire::wording::acme::LETS_ENCRYPT_URL;
 
 use super::CreateArgs;
 use crate::commands::backups::recovery_key;
 use crate::commands::nodes::addresses;
-use crate::commands::nodes::cluster::LETS_ENCRYPT_DIRECTORY_URL;
 use crate::commands::nodes::servers::plan::NewNode;
 use crate::commands::nodes::servers::ssh::Ssh;
 use crate::commands::nodes::servers::{Problems, install};
@@ -66,9 +66,7 @@ impl Services {
                 ..location
             }),
             acme: SetAcmeRequest {
-                directory: certificates
-                    .acme_directory
-                    .unwrap_or_else(|| LETS_ENCRYPT_DIRECTORY_URL.to_owned()),
+                directory: certificates.acme_directory.unwrap_or_else(|| LETS_ENCRYPT_URL.to_owned()),
                 email: certificates.email.unwrap_or_default(),
                 terms_agreed: certificates.agree_to_terms,
                 root: root.unwrap_or_default(),
@@ -170,7 +168,7 @@ impl Services {
     }
 
     fn issuer(&self) -> &str {
-        if self.acme.directory == LETS_ENCRYPT_DIRECTORY_URL { "Let's Encrypt" } else { &self.acme.directory }
+        if self.acme.directory == LETS_ENCRYPT_URL { "Let's Encrypt" } else { &self.acme.directory }
     }
 }
 
