@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect};
 use temps_core::releasing::Scaling;
 use temps_wire::proto::{
-    CreateProjectRequest, Maintenance, NewSecret, PurgeAssetsRequest, RemoveEnvironmentRequest,
+    CreateEnvironmentRequest, Maintenance, NewSecret, PurgeAssetsRequest, RemoveEnvironmentRequest,
     ResetScaleRequest, RestartRequest, RollbackRequest, ScaleRequest, SetMaintenanceRequest,
     SetSecretsRequest, SetSettingsRequest, SetVariablesRequest, StartEnvironmentRequest,
     StopEnvironmentRequest,
@@ -25,8 +25,9 @@ use crate::operations::Operations;
 use crate::result::ApiResult;
 
 pub(super) async fn create(State(context): State<ApiContext>, form: PostedForm) -> PageResult {
-    let request = CreateProjectRequest { name: form.fields.get("name").to_owned() };
-    Operations::create_project(&context, form.session.caller, request).await?;
+    let [project, environment] = ["name", "environment"].map(|field| form.fields.get(field).to_owned());
+    let request = CreateEnvironmentRequest { project, environment, declared: None };
+    Operations::create_environment(&context, form.session.caller, request).await?;
     Ok(Redirect::to("/").into_response())
 }
 

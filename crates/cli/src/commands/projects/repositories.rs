@@ -172,7 +172,8 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
     if previous.is_none() && request.url.is_empty() {
         return Err(Failure::usage(format!("{} has no repository yet; give its URL", request.project)));
     }
-    let response = console.client()?.send(&request, Api::connect_repository).await?;
+    let response =
+        console.send_to_declared((&request.project, ""), &request, Api::connect_repository).await?;
     // Wait for the first poll, so that a wrong token or URL is reported immediately.
     let deadline = Instant::now() + FIRST_POLL_TIMEOUT;
     let repository = loop {
