@@ -17,6 +17,8 @@ fn postgres_rotates_its_passwords_without_a_failed_request() -> Result {
     query(&cluster, DATABASE, "create role web")?;
     run(&cluster, &format!("link {DATABASE} --for shop --variable WEB_URL --role web --pool"))?;
     run(&cluster, &format!("link {DATABASE} --for shop --variable REPORTS_URL --read-only"))?;
+    // A repeated link keeps its role.
+    run(&cluster, &format!("link {DATABASE} --for shop --variable REPORTS_URL"))?;
     cli.text(&["restart", "-p", "shop"])?;
     let old_url = json_str(&run(&cluster, &format!("url {DATABASE}"))?, "url");
 
