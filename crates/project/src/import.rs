@@ -30,6 +30,8 @@ use self::draft::Draft;
 use self::files::{Repository, read_file};
 use crate::ProjectError;
 
+pub use self::secrets::holds_secret;
+
 /// The user's choices. All of them are for Compose files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportOptions {

@@ -5,7 +5,7 @@ use temps_project::{Directory, file, names};
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::{Filter, Origin, ProjectFilter, Setting, Target};
+use crate::settings::{Filter, Origin, Owner, ProjectFilter, Setting, Target};
 
 type Selection = Option<Setting<String>>;
 
@@ -84,12 +84,12 @@ impl Console {
         &self,
         thing: &str,
         (project, environment): (&str, &str),
-        (project_flag, environment_flag): (Option<&str>, Option<&str>),
+        flags: &Owner,
     ) -> Result<String, Failure> {
         let name = escape(&format!("{thing} of {project} ({environment})"));
         let selections = [
-            (self.selected_project(project_flag)?, project),
-            (self.selected_environment(environment_flag)?, environment),
+            (self.selected_project(flags.project.as_deref())?, project),
+            (self.selected_environment(flags.environment.as_deref())?, environment),
         ];
         match selections.into_iter().find_map(|(selection, owner)| selection.filter(|s| s.value != owner)) {
             Some(Setting { value, origin }) => {

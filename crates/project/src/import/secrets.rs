@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use temps_core::containers::public_variables::is_inlined;
+
 use super::limits::MAX_NAME_BYTES;
 use super::placeholder;
 
@@ -38,6 +40,12 @@ const SECRET_CONTENTS: [&str; 5] =
 pub(super) const MAX_KNOWN: usize = 256;
 /// Separates the words of a command while they are searched as one text.
 const WORD_BREAK: char = '\u{fdd3}';
+
+/// Guesses whether a line of an env file holds a secret. What a build puts into public pages is none.
+#[must_use]
+pub fn holds_secret(name: &str, value: &str) -> bool {
+    !is_inlined(name) && is_secret(name, Some(value))
+}
 
 /// Guesses from its name and value whether a variable holds a secret. `None` is an unknown value.
 pub(super) fn is_secret(name: &str, value: Option<&str>) -> bool {

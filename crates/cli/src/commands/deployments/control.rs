@@ -26,9 +26,11 @@ impl DeploymentArgs {
     /// Returns the deployment with its name, such as `#7 of shop (production)`.
     pub(super) async fn find(&self, console: &Console) -> Result<(String, Deployment), Failure> {
         let found = get_deployment(&console.client()?, self.number).await?.deployment.unwrap_or_default();
-        let flags = (self.owner.project.as_deref(), self.owner.environment.as_deref());
-        let name =
-            console.check_owner(&format!("#{}", self.number), (&found.project, &found.environment), flags)?;
+        let name = console.check_owner(
+            &format!("#{}", self.number),
+            (&found.project, &found.environment),
+            &self.owner,
+        )?;
         Ok((name, found))
     }
 }

@@ -19,7 +19,7 @@ use crate::commands::{Console, parse_deployment_number, versions};
 use crate::exit::{Code, Failure};
 use crate::program::block_on;
 use crate::screen::{RawModeGuard, ResizeEvents, Screen, escape, leave_raw_mode, terminal_size};
-use crate::settings::Target;
+use crate::settings::{Owner, Target};
 use crate::watch::wait_for_interrupt;
 
 const READ_BUFFER_BYTES: usize = 16 * 1024;
@@ -101,8 +101,12 @@ pub(in crate::commands) async fn exec(console: &mut Console, args: ExecArgs) -> 
             let explanation =
                 console.client()?.send(&ExplainInstanceRequest { instance }, Api::explain_instance).await?;
             let owner = explanation.instance.unwrap_or_default();
-            let flags = (common.target.project.as_deref(), common.target.environment.as_deref());
-            console.check_owner(&owner.id, (&owner.project, &owner.environment), flags)?;
+            let Target { project, environment } = common.target;
+            console.check_owner(
+                &owner.id,
+                (&owner.project, &owner.environment),
+                &Owner { project, environment },
+            )?;
             (String::new(), String::new())
         }
         None => console.announce(&common.target)?,

@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_json::json;
-use temps_project::{names, text_file};
+use temps_project::{import, names, text_file};
 use temps_wire::client::{Api, ClientError};
-use temps_wire::proto::{ListVariablesRequest, SetVariablesRequest};
+use temps_wire::proto::{
+    ListSecretsRequest, ListVariablesRequest, NewSecret, SetSecretsRequest, SetVariablesRequest,
+};
 
+use super::secrets;
 use crate::commands::{Console, SecretArg, port};
 use crate::dotenv;
 use crate::exit::{Code, Failure};
@@ -56,7 +59,7 @@ pub enum EnvCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Set variables from a .env file; asks before it overwrites other values
+    /// Set the variables of a .env file, and store its keys and passwords as secrets; asks before it overwrites
     #[command(
         after_help = "The file may use any syntax that dotenv, Docker Compose and the shell all interpret the same way:\n\n  \
         # a comment\n  LEVEL=debug               # and another\n  export NAME='Jo Doe'      # quotes are not part of the value\n  \
@@ -79,7 +82,7 @@ pub(in crate::commands) async fn run(console: &mut Console, command: EnvCommand)
     match command {
         EnvCommand::Set { pairs, target } => {
             let variables = parse_pairs(console, pairs)?;
-            update(console, &target, variables, Vec::new()).await
+            update(console, &target, Changes { set: variables, ..Changes::default() }).await
         }
         EnvCommand::List { name, show, target } => {
             console.settings.positional_project = name;
@@ -89,7 +92,7 @@ pub(in crate::commands) async fn run(console: &mut Console, command: EnvCommand)
             for key in &keys {
                 names::check_variable_name(key).map_err(Failure::usage)?;
             }
-            update(console, &target, BTreeMap::new(), keys).await
+            update(console, &target, Changes { remove: keys, ..Changes::default() }).await
         }
         EnvCommand::Import { file, target, consent } => {
             let bytes = if file.as_os_str() == "-" {
@@ -101,33 +104,55 @@ pub(in crate::commands) async fn run(console: &mut Console, command: EnvCommand)
             };
             let variables =
                 parse_env_file(bytes).map_err(|e| Failure::usage(format!("{}{e}", file.display())))?;
-            confirm_overwrite(console, &target, &variables, consent).await?;
-            update(console, &target, variables, Vec::new()).await
+            import(console, &target, variables, consent).await
         }
     }
 }
 
 /// Asks before a file replaces values, because the file may have been meant for another environment.
-async fn confirm_overwrite(
+async fn import(
     console: &mut Console,
     target: &Target,
-    variables: &BTreeMap<String, String>,
+    values: BTreeMap<String, String>,
     consent: ConfirmArgs,
-) -> Result<(), Failure> {
+) -> Result<Code, Failure> {
     let (project, environment) = (console.project(target)?, console.environment(target)?);
     let subject = format!("{project} ({environment})");
+    let request = ListSecretsRequest { project: project.clone(), environment: environment.clone() };
+    let stored_secrets = match console.client()?.send(&request, Api::list_secrets).await {
+        Err(ClientError::NotFound { .. }) => Vec::new(),
+        response => response?.secrets,
+    };
+    let stored_secrets: BTreeMap<_, _> = stored_secrets.into_iter().map(|s| (s.name, s.file)).collect();
     let existing = fetch(console, ListVariablesRequest { project, environment, values: true }).await?;
-    let differing: Vec<_> = variables
+    // The value of a secret cannot be compared.
+    let differing: Vec<_> = values
         .iter()
-        .filter(|(name, value)| existing.get(*name).is_some_and(|old| old != *value))
+        .filter(|(name, value)| {
+            stored_secrets.contains_key(*name) || existing.get(*name).is_some_and(|old| old != *value)
+        })
         .map(|(name, _)| name.as_str())
         .collect();
-    if differing.is_empty() {
-        return Ok(());
+    if !differing.is_empty() {
+        let question = format!("Overwrite {} in {subject} with the file's values?", differing.join(", "));
+        console.screen.confirm(&escape(&question), console.settings.confirm_mode(consent))?;
     }
-    let question = format!("Overwrite {} in {subject} with the file's values?", differing.join(", "));
-    let mode = console.settings.confirm_mode(consent);
-    console.screen.confirm(&escape(&question), mode)
+    let mut changes = Changes::default();
+    for (name, value) in values {
+        match stored_secrets.get(&name) {
+            Some(_) if value.is_empty() => {
+                return Err(Failure::usage(escape(&format!(
+                    "the file has no value for the secret {name}, so nothing was changed"
+                )))
+                .help("remove that line, or remove the secret with `temps secrets rm`"));
+            }
+            None if !import::holds_secret(&name, &value) => _ = changes.set.insert(name, value),
+            is_file => {
+                changes.secrets.push(NewSecret { name, value, file: is_file == Some(&true), base64: false })
+            }
+        }
+    }
+    update(console, target, changes).await
 }
 
 /// Returns an environment's variables, or none if it does not exist.
@@ -182,13 +207,17 @@ fn parse_env_file(bytes: Vec<u8>) -> Result<BTreeMap<String, String>, String> {
     if variables.is_empty() { Err(" has no variables".to_owned()) } else { Ok(variables) }
 }
 
-async fn update(
-    console: &mut Console,
-    target: &Target,
+#[derive(Default)]
+struct Changes {
     set: BTreeMap<String, String>,
     remove: Vec<String>,
-) -> Result<Code, Failure> {
-    let names: Vec<String> = set.keys().cloned().collect();
+    secrets: Vec<NewSecret>,
+}
+
+async fn update(console: &mut Console, target: &Target, changes: Changes) -> Result<Code, Failure> {
+    let Changes { set, remove, secrets } = changes;
+    let mut names: Vec<String> = set.keys().cloned().collect();
+    let secret_names: Vec<String> = secrets.iter().map(|secret| secret.name.clone()).collect();
     let request = SetVariablesRequest {
         project: console.project(target)?,
         environment: console.environment(target)?,
@@ -197,7 +226,12 @@ async fn update(
     };
     let (removed, not_set) = partition_existing(console, &request).await?;
     let place = (request.project.as_str(), request.environment.as_str());
-    let no_change = console.send_to_declared(place, &request, Api::set_variables).await?.no_change;
+    let mut no_change = console.send_to_declared(place, &request, Api::set_variables).await?.no_change;
+    if !secrets.is_empty() {
+        let request = SetSecretsRequest { set: secrets, ..SetSecretsRequest::default() };
+        no_change &= secrets::send_changes(console, target, request).await?.1;
+        names.extend(secret_names.iter().cloned());
+    }
     let SetVariablesRequest { project, environment, set, .. } = request;
     for (name, value) in &set {
         warn_if_too_large(console, name, value);
@@ -208,7 +242,7 @@ async fn update(
     if console.screen.is_json() {
         let value = json!({
             "project": project, "environment": environment, "set": names, "removed": removed, "not_set": not_set,
-            "no_change": no_change,
+            "secrets": secret_names, "no_change": no_change,
         });
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
@@ -220,6 +254,11 @@ async fn update(
         ))?;
     } else if !names.is_empty() {
         console.screen.print(&format!("Set {} for {project} ({environment}).", names.join(", ")))?;
+    }
+    if !secret_names.is_empty() {
+        console
+            .screen
+            .print(&format!("Stored as secrets, which cannot be read back: {}.", secret_names.join(", ")))?;
     }
     if !removed.is_empty() {
         console.screen.print(&format!("Removed {} from {project} ({environment}).", removed.join(", ")))?;
@@ -266,11 +305,8 @@ pub(super) fn warn_if_too_large(console: &mut Console, name: &str, value: &str) 
 }
 
 async fn list(console: &mut Console, target: &Target, show_values: bool) -> Result<Code, Failure> {
-    let request = ListVariablesRequest {
-        project: console.project(target)?,
-        environment: console.environment(target)?,
-        values: show_values,
-    };
+    let (project, environment) = console.announce(target)?;
+    let request = ListVariablesRequest { project, environment, values: show_values };
     let response = console.client()?.send(&request, Api::list_variables).await?;
     if let Some(value) = response.variables.get(port::ENV_VAR) {
         console.screen.warn(&port::port_ignored_warning(Some(value), "web"));

@@ -206,7 +206,7 @@ async fn update(
 }
 
 /// Applies `changes` to the target environment. Returns the request that was sent and whether it was a no-op.
-async fn send_changes(
+pub(super) async fn send_changes(
     console: &Console,
     target: &Target,
     changes: SetSecretsRequest,
@@ -243,7 +243,8 @@ async fn withdraw_secrets(
     } else {
         let names = escape(&request.withdraw.join(", "));
         console.screen.print(&format!(
-            "Withdrew the change of {names} in {}. The next deployment runs with what the live release has.", subject(&request)
+            "Withdrew the change of {names} in {}. The next deployment runs with what the live release has.",
+            subject(&request)
         ))?;
     }
     Ok(Code::Success)

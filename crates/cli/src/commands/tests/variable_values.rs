@@ -70,5 +70,35 @@ async fn preserves_values_from_env_file_and_stdin() {
         user.stdin = value;
         assert_eq!(user.run(&format!("env set {name}=- -p my-app")).await.code, 0);
     }
-    assert_eq!(user.cluster().variables, tricky_values());
+    let cluster = user.cluster();
+    let secrets = cluster.secret_requests.iter().flat_map(|request| request.set.clone());
+    let mut stored = cluster.variables.clone();
+    stored.extend(secrets.map(|secret| (secret.name, secret.value)));
+    assert_eq!(stored, tricky_values());
+}
+
+#[tokio::test]
+async fn import_stores_keys_and_passwords_as_secrets() {
+    let user = TestUser::new().await;
+    let text =
+        "LEVEL=debug\nSMTP_PASSWORD=hunter2\nDATABASE_URL=postgres://app:hunter2@db/app\nVITE_MAPS_KEY=abc\n";
+    user.write_file("variables", text);
+    let output = user.run("env import variables -p my-app").await;
+    assert!(output.stdout.contains("cannot be read back: DATABASE_URL, SMTP_PASSWORD."), "{output:?}");
+    assert_eq!(Vec::from_iter(user.cluster().variables.keys()), ["LEVEL", "VITE_MAPS_KEY"]);
+    assert_eq!(user.cluster().secret_requests[0].set[1].value, "hunter2");
+
+    let output = user.run("env import variables -p my-app").await;
+    assert!(
+        output.code == 2 && output.stderr.contains("Overwrite DATABASE_URL, SMTP_PASSWORD in"),
+        "{output:?}"
+    );
+    user.write_file("example", "LEVEL=info\nSMTP_PASSWORD=\n");
+    let output = user.run("env import example -p my-app -y").await;
+    assert!(
+        output.code == 2 && output.stderr.contains("no value for the secret SMTP_PASSWORD"),
+        "{output:?}"
+    );
+    assert_eq!(user.cluster().variables["LEVEL"], "debug");
+    assert_eq!(user.cluster().secret_requests.len(), 1);
 }

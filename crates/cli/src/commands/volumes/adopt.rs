@@ -8,7 +8,7 @@ use temps_wire::states::VolumeState;
 use super::{Console, describe, fetch_with_kept, kept, parse_id, task, versions, view};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::ConfirmArgs;
+use crate::settings::{ConfirmArgs, Owner};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct AdoptArgs {
@@ -20,11 +20,13 @@ pub struct AdoptArgs {
     name: Option<String>,
     /// The application that receives the data; required if the one that wrote it was removed. The environment
     /// defaults to the name of the one that wrote it
-    #[arg(long, value_name = "PROJECT[/ENVIRONMENT]")]
+    #[arg(long, value_name = "PROJECT[/ENVIRONMENT]", conflicts_with_all = ["project", "environment"])]
     into: Option<String>,
     /// Return as soon as the operation has started
     #[arg(long)]
     detach: bool,
+    #[command(flatten)]
+    owner: Owner,
     #[command(flatten)]
     consent: ConfirmArgs,
 }
@@ -56,7 +58,10 @@ pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, 
                 "deploy an application with a volume, and name it:  temps volumes adopt v{id} --into {project}/{environment}"
             )));
         }
-        None => (source.project, source.environment),
+        None => {
+            console.check_owner(&format!("v{id}"), (source.project, source.environment), &args.owner)?;
+            (source.project, source.environment)
+        }
     };
     let is_target =
         |set: &&EnvironmentVolumes| !set.removed && set.project == project && set.environment == environment;
