@@ -1,7 +1,7 @@
 //! Queries about removed databases. Their names are free again, so users refer to one as `NAME@ID`.
 
 use super::DatabaseView;
-use crate::model::{ClusterState, DatabasePart, Millis, ProjectId, RemovedDatabase, Volume};
+use crate::model::{ClusterState, Database, DatabasePart, Millis, ProjectId, RemovedDatabase, Volume};
 
 /// Finds a removed database by its [reference](RemovedDatabase::reference).
 #[must_use]
@@ -18,6 +18,14 @@ pub fn all(state: &ClusterState) -> impl Iterator<Item = &RemovedDatabase> {
 pub fn source(state: &ClusterState, id: ProjectId) -> Option<DatabaseView<'_>> {
     let live = state.databases.get(&id).map(|database| DatabaseView::new(state, database));
     live.or_else(|| Some(state.removed_databases.get(&id)?.view(state)))
+}
+
+impl Database {
+    /// Whether the database has run, so that it may have backups. It may have run before a recovery of the cluster.
+    #[must_use]
+    pub fn may_have_backups(&self) -> bool {
+        !self.settings.is_cache && (self.last_primary.is_some() || !self.former_repositories.is_empty())
+    }
 }
 
 impl RemovedDatabase {

@@ -167,8 +167,7 @@ fn backups_view(view: DatabaseView<'_>) -> DatabaseBackups {
         failure: view.backup_failure().unwrap_or_default(),
         tested_ms: status.tested_at,
         test_failure: status.test_failure.clone().unwrap_or_default(),
-        outlive_removal: view.state.format().keeps_removed_databases()
-            && view.database.last_primary.is_some(),
+        outlive_removal: view.state.format().keeps_removed_databases() && view.database.may_have_backups(),
         requested: status.handled_request < view.database.backup_request,
     }
 }

@@ -35,8 +35,7 @@ impl ApplyContext<'_> {
                 database.name
             )));
         }
-        let has_backups = !database.settings.is_cache && database.last_primary.is_some();
-        if has_backups && self.format.keeps_removed_databases() {
+        if database.may_have_backups() && self.format.keeps_removed_databases() {
             let volumes = self.view(id).environment(DatabasePart::Backups).map(|e| e.id);
             let removal = DatabaseRemoval {
                 requested_at: self.wall_time,
