@@ -1,5 +1,6 @@
 use temps_core::model::ClusterState;
 use temps_core::version::FORMAT_0_17;
+use temps_ledger::Ledger;
 
 use super::super::cluster::Cluster;
 use super::lists::{DashboardUser, assert_contains};
