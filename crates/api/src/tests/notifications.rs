@@ -68,6 +68,7 @@ fn channel_secret(cluster: &Cluster, name: &str) -> ChannelSecret {
 #[tokio::test]
 async fn lists_channels_without_secrets() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let mut slack_request =
         add_request("Deploy Alerts", slack_receiver("https://hooks.slack.com/services/CANARY"));
     slack_request.topics = vec!["rolled_back".to_owned(), "failed".to_owned()];

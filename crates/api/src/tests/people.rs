@@ -78,6 +78,7 @@ async fn every_node_rejects_revoked_token_immediately() {
 #[tokio::test]
 async fn expired_token_is_rejected_and_still_listed() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let client = cluster.client();
     let request = CreateTokenRequest {
         projects: [("shop".to_owned(), "viewer".to_owned())].into(),

@@ -91,6 +91,7 @@ async fn denial_names_caller_role_and_required_role() {
 #[tokio::test]
 async fn reading_variable_values_requires_deployer_role() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let variables = [("KEY".to_owned(), temps_core::model::Redacted("CANARY".to_owned()))].into();
     cluster
         .write(Command::SetVariables {

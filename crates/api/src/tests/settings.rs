@@ -56,6 +56,7 @@ async fn complete_deployment(cluster: &Cluster, number: u64) {
 #[tokio::test]
 async fn reports_origin_and_running_value_of_settings() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let client = cluster.client();
     let response = set_settings(&client, &[("health.path", "/up")], &[]).await.unwrap();
     assert_eq!((response.no_change, response.deployment), (false, None), "nothing runs yet");
@@ -116,6 +117,7 @@ async fn reports_origin_and_running_value_of_settings() {
 #[tokio::test]
 async fn deploy_reports_settings_overridden_by_cluster() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let client = cluster.client();
     set_settings(&client, &[("health.path", "/up"), ("health.interval", "5s")], &[]).await.unwrap();
     put_bundle(&client, &digest("v1"), "v1").await.unwrap();
@@ -136,6 +138,7 @@ async fn deploy_reports_settings_overridden_by_cluster() {
 #[tokio::test]
 async fn invalid_settings_get_descriptive_errors() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let client = cluster.client();
     let initial_index = cluster.log.state().index;
     let long_path = format!("/{}", "x".repeat(300));

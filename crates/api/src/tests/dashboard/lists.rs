@@ -72,6 +72,8 @@ fn assert_not_contains(page: &str, texts: &[&str]) {
 #[tokio::test]
 async fn edits_user_permissions() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
+    cluster.create_project("blog").await;
     let user = DashboardUser::sign_in(&cluster).await;
     let bob_fields = [("name", "bob"), ("role", "viewer"), ("projects", "shop=deployer, blog")];
     let secret_page = user.submit("/access/add-person", &bob_fields).await.text;
@@ -157,6 +159,7 @@ async fn removing_a_user_names_their_tokens() {
 #[tokio::test]
 async fn shows_account_status_and_token_expiry() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let user = DashboardUser::sign_in(&cluster).await;
     for (name, ttl) in [("bob", "1ms"), ("eve", "2h")] {
         let fields = [("name", name), ("role", "viewer"), ("ttl", ttl)];
@@ -322,6 +325,7 @@ async fn changes_and_forgets_the_cluster_domain() {
 #[tokio::test]
 async fn notification_form_supports_all_cli_options() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let user = DashboardUser::sign_in(&cluster).await;
     let page = user.page("/notifications").await;
     for topic in Topic::ALL {

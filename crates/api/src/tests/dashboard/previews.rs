@@ -14,6 +14,7 @@ use crate::operations::Operations;
 use crate::tests::timers::HANG_TIMEOUT;
 
 async fn connect_repository(cluster: &Cluster) -> ConnectRepositoryResponse {
+    cluster.create_project("shop").await;
     let request = ConnectRepositoryRequest {
         project: "shop".to_owned(),
         url: "git@github.com:ann/shop".to_owned(),
@@ -118,6 +119,7 @@ async fn repository_does_not_start_a_stopped_environment() {
 #[tokio::test]
 async fn connects_an_app_and_shows_its_problems() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let user = DashboardUser::sign_in(&cluster).await;
     let request = ConnectRepositoryRequest {
         project: "shop".to_owned(),
