@@ -60,6 +60,18 @@ class Import(ImportCase):
         self.assertEqual((value(CONTENT), value(properties)), (value(CONTENT, self.source), expected))
         self.fails(import_file(dump()), "already exists", "--clean --if-exists")
 
+    def test_a_dump_drops_tables_only_with_replace(self):
+        self.source.execute("create table orders as select 1 as id")
+        primary.connect().execute("create function answer() returns int return 236")
+        self.succeeds(import_file(dump(), replace=False))
+        primary.connect().execute("update orders set id = 236")
+        cleaning = dump("--clean", "--if-exists")
+        for refused in (import_file(cleaning, replace=False), operate("import-url", url=URL, replace=False)):
+            self.fails(refused, "nothing was imported", "public.orders", "--replace")
+        self.assertEqual(value("table orders"), 236)
+        self.succeeds(import_file(cleaning, replace=True))
+        self.assertEqual(value("table orders"), 1)
+
     def test_a_url_names_no_socket_or_file(self):
         for parameter in ("host=/run/database", "host=@x", "host=", "host=127.0.0.1,/run/database", "dbname=host%3D/run/database"):
             self.fails(operate("import-url", url=f"{URL}?{parameter}"), "unsupported")

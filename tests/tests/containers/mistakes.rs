@@ -3,6 +3,7 @@
 
 mod backups;
 mod downloads;
+mod kept;
 mod names;
 mod operator;
 mod secrets;

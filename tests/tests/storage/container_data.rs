@@ -157,6 +157,8 @@ fn unsaved_data_of_0_15_of_commands_and_of_removed_projects_is_kept() -> Result 
     await_kept(&cluster, 3)?;
     deploy(&cluster, &app.set("volumes.state", "/srv/state")?)?;
     check_refused(&cluster.cli(), &format!("volumes adopt {id} -y"), "was removed")?;
+    stateful::install_restic(&cluster, 0)?;
+    run(&cluster, &format!("volumes adopt {id} --into {PROJECT} -y"))?;
     cluster.close()
 }
 

@@ -211,7 +211,7 @@ fn check_clone_progress(cluster: &Cluster) -> Result {
 }
 
 fn import_and_export(cluster: &Cluster) -> Result {
-    let import = |file: &str| cluster.cli().text(&["databases", "import", DATABASE, file]);
+    let import = |file: &str| cluster.cli().text(&["databases", "import", DATABASE, file, "--replace"]);
     let check_rows = |source: &str| -> Result {
         let rows = query(cluster, DATABASE, r#"select string_agg(body, '|' order by id) from "odd;name""#)?;
         check_eq!(

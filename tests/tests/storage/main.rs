@@ -8,6 +8,7 @@ mod database_backups;
 mod database_image;
 mod database_import;
 mod database_limits;
+mod database_removal;
 mod database_update;
 mod databases;
 mod migration_tools;
