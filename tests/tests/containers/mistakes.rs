@@ -6,6 +6,7 @@ mod downloads;
 mod kept;
 mod names;
 mod operator;
+mod removals;
 mod secrets;
 mod site;
 mod visitor;
