@@ -9,6 +9,7 @@ mod operator;
 mod removals;
 mod secrets;
 mod site;
+mod updates;
 mod visitor;
 
 use parking_lot::Mutex;
