@@ -1,6 +1,6 @@
 //! Header sanitization, and the headers that edges exchange.
 //!
-//! Hop-by-hop headers are removed. Headers that identify the client are accepted only from trusted proxies.
+//! Hop-by-hop headers are removed. Of the headers that identify the client, a trusted proxy may set a few.
 //! Headers that start with `temps-` are internal to edges: they are never accepted from or sent to clients
 //! and applications.
 
@@ -9,7 +9,7 @@ use temps_core::model::SESSION_COOKIE;
 
 use super::connections::Client;
 use crate::routing::access::LOGIN_COOKIE_PREFIX;
-use crate::upstream::forwarded_headers::is_forwarding_header;
+use crate::upstream::forwarded_headers::{is_accepted_from_proxy, is_forwarding_header};
 
 pub(crate) const ENVIRONMENT_HEADER: HeaderName = HeaderName::from_static("temps-environment");
 /// Name of the target process, for connections to an internal host name.
@@ -44,10 +44,9 @@ pub(crate) struct RequestOptions {
 /// Sanitizes a client's request headers for the application. Does not add the forwarding headers.
 pub(crate) fn sanitize_request(headers: &mut HeaderMap, client: &Client) -> RequestOptions {
     let mut options = RequestOptions::default();
+    let is_accepted = |name: &str| client.trusted_proxies.is_some() && is_accepted_from_proxy(name);
     let is_removed = |name: &str| {
-        is_hop_by_hop(name)
-            || is_reserved(name)
-            || (client.trusted_proxies.is_none() && is_forwarding_header(name))
+        is_hop_by_hop(name) || is_reserved(name) || (is_forwarding_header(name) && !is_accepted(name))
     };
     // Return early if no header has to be removed. One scan of the header names is cheaper than the lookups
     // below.

@@ -1,14 +1,13 @@
 //! Sets the forwarding headers that give applications the client's address and the original scheme, host and
 //! port.
 //!
-//! Each header is sent as a single line. Values supplied by a client are dropped. Values from a trusted proxy
-//! are kept: the proxy is appended to the forwarding chain, and its scheme, host and port are used if they
-//! are valid. The client's address is then the last one in the chain that is not a trusted proxy.
+//! Each header is sent as a single line. Values supplied by a client are dropped. A trusted proxy supplies only
+//! the scheme and the client's address, which is the last one in `X-Forwarded-For` that is not a trusted proxy.
+//! Proxies pass the other headers on from their visitors, so the host and the port always come from `Host`.
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::header::{FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue};
-use temps_core::routing::host;
+use http::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 
 use crate::client::connections::Client;
 use crate::client::network::Network;
@@ -19,19 +18,26 @@ pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwar
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(crate) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// Headers in which other proxies pass the client's address. Some frameworks read them.
+const ADDRESS_HEADERS: [&str; 5] =
+    ["client-ip", "x-client-ip", "true-client-ip", "x-cluster-client-ip", "cf-connecting-ip"];
 
 /// Returns whether applications assume that this header was set by a proxy. The request ID header counts as
 /// one.
 pub(crate) fn is_forwarding_header(name: &str) -> bool {
     name.starts_with("x-forwarded-")
         || matches!(name, "forwarded" | "x-real-ip" | "x-request-id")
-        // Headers in which other proxies pass the client's address. Some frameworks read them.
-        || matches!(name, "client-ip" | "x-client-ip" | "true-client-ip" | "x-cluster-client-ip" | "cf-connecting-ip")
+        || ADDRESS_HEADERS.contains(&name)
 }
 
-/// The origin of a request that did not come through a trusted proxy.
+/// Returns whether a trusted proxy's forwarding header is left for [`insert_forwarding_headers`] to rewrite.
+pub(crate) fn is_accepted_from_proxy(name: &str) -> bool {
+    matches!(name, "x-forwarded-for" | "x-forwarded-proto") || ADDRESS_HEADERS.contains(&name)
+}
+
+/// The values of a request's `X-Forwarded-*` headers.
 ///
-/// Its `X-Forwarded-*` headers are written straight to the request where possible, because only the
+/// Without a trusted proxy, they are written straight to the request where possible, because only the
 /// application reads them. Bypassing the header map saves about 6 % of the work for a small request.
 #[derive(Clone, Debug)]
 pub(crate) struct DirectOrigin {
@@ -84,29 +90,20 @@ pub(crate) fn insert_forwarding_headers(
             host: host.clone(),
         });
     };
-    let address =
-        original_client(headers, trusted_networks).and_then(|ip| HeaderValue::try_from(ip.to_string()).ok());
-    headers.insert(REAL_IP, address.unwrap_or_else(|| client.address.clone()));
-    append_header_value(headers, FORWARDED_FOR, client.address.as_bytes());
-    if headers.contains_key(FORWARDED) {
-        append_header_value(headers, FORWARDED, forwarded_element(client).as_bytes());
+    let hops: Vec<_> = trusted_hops(headers, trusted_networks).map(|ip| ip.to_string()).collect();
+    let to_value =
+        |text: &str| HeaderValue::from_str(text).expect("IP addresses are valid in a header value");
+    let address = hops.last().map_or_else(|| client.address.clone(), |ip| to_value(ip));
+    // Each proxy overwrites at most one of these headers, and passes the others on from its visitors.
+    for name in ADDRESS_HEADERS {
+        if headers.contains_key(name) {
+            headers.insert(name, address.clone());
+        }
     }
-    // Some proxies send `ws` or `wss` for WebSocket requests.
-    let scheme =
-        single_value(headers, FORWARDED_PROTO, |proto| matches!(proto, "http" | "https" | "ws" | "wss"));
-    let scheme = match scheme.as_ref().map(HeaderValue::as_bytes) {
-        Some(b"ws" | b"http") => "http",
-        Some(_) => "https",
-        None => client.scheme,
-    };
-    let forwarded_host =
-        single_value(headers, FORWARDED_HOST, |forwarded_host| host::normalise(forwarded_host).is_ok());
-    let forwarded_host = forwarded_host.unwrap_or_else(|| host.clone());
-    let port = single_value(headers, FORWARDED_PORT, is_port);
-    let port = port.unwrap_or_else(|| port_value(&forwarded_host, scheme));
-    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
-    headers.insert(FORWARDED_HOST, forwarded_host);
-    headers.insert(FORWARDED_PORT, port);
+    headers.insert(REAL_IP, address);
+    let chain: Vec<_> = hops.into_iter().rev().chain([client.ip.to_string()]).collect();
+    let scheme = forwarded_scheme(headers).unwrap_or(client.scheme);
+    DirectOrigin { address: to_value(&chain.join(", ")), scheme, host: host.clone() }.insert_into(headers);
     None
 }
 
@@ -115,7 +112,7 @@ pub(crate) fn client_address(headers: &HeaderMap, client: &Client) -> IpAddr {
     client
         .trusted_proxies
         .as_ref()
-        .and_then(|trusted_networks| original_client(headers, trusted_networks))
+        .and_then(|trusted_networks| trusted_hops(headers, trusted_networks).last())
         .unwrap_or(client.ip)
 }
 
@@ -150,57 +147,36 @@ fn is_port(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit()) && text.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
-/// Returns the header's value if the header occurs exactly once and is valid.
-fn single_value(
-    headers: &HeaderMap,
-    name: HeaderName,
-    is_valid: impl Fn(&str) -> bool,
-) -> Option<HeaderValue> {
-    let mut values = headers.get_all(name).iter();
-    let value = values.next().filter(|_| values.next().is_none())?;
-    value.to_str().is_ok_and(is_valid).then(|| value.clone())
-}
-
-/// Appends to a list header, merging its values into a single line.
-fn append_header_value(headers: &mut HeaderMap, name: HeaderName, new_value: &[u8]) {
-    let values = headers.get_all(&name).iter().map(HeaderValue::as_bytes);
-    let values: Vec<&[u8]> = values.filter(|value| !value.is_empty()).chain([new_value]).collect();
-    // Joining valid header values always gives a valid value.
-    if let Ok(line) = HeaderValue::from_bytes(&values.join(&b", "[..])) {
-        headers.insert(name, line);
+/// Returns the scheme in `X-Forwarded-Proto`, if that header occurs exactly once and is valid.
+fn forwarded_scheme(headers: &HeaderMap) -> Option<&'static str> {
+    let mut values = headers.get_all(FORWARDED_PROTO).iter();
+    // Some proxies send `ws` or `wss` for WebSocket requests.
+    match values.next().filter(|_| values.next().is_none())?.as_bytes() {
+        b"http" | b"ws" => Some("http"),
+        b"https" | b"wss" => Some("https"),
+        _ => None,
     }
 }
 
-/// Returns the last `X-Forwarded-For` address that is not a trusted proxy. If all addresses are trusted,
-/// returns the first.
-fn original_client(headers: &HeaderMap, trusted_networks: &[Network]) -> Option<IpAddr> {
-    let mut candidate = None;
-    for line in headers.get_all(FORWARDED_FOR).iter().rev() {
-        for entry in line.to_str().ok()?.split(',').rev() {
-            // Entries before an unparsable one cannot be trusted.
-            let Some(address) = parse_address(entry.trim()) else { return candidate };
-            candidate = Some(address);
-            if !trusted_networks.iter().any(|network| network.contains(address)) {
-                return candidate;
-            }
-        }
-    }
-    candidate
+/// Returns the addresses that trusted proxies have appended to `X-Forwarded-For`, from the nearest hop back to
+/// the client. The client itself has written whatever precedes its address, or an unparsable entry.
+fn trusted_hops(headers: &HeaderMap, trusted_networks: &[Network]) -> impl Iterator<Item = IpAddr> {
+    let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
+    let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+    let addresses = entries.map_while(|entry| parse_address(std::str::from_utf8(entry).ok()?.trim()));
+    let mut is_from_proxy = true;
+    addresses.take_while(move |address| {
+        std::mem::replace(
+            &mut is_from_proxy,
+            trusted_networks.iter().any(|network| network.contains(*address)),
+        )
+    })
 }
 
 /// Parses an address, ignoring the port that some proxies append.
 fn parse_address(entry: &str) -> Option<IpAddr> {
     let address = entry.parse().ok().or_else(|| entry.parse::<SocketAddr>().ok().map(|socket| socket.ip()));
     address.map(|address: IpAddr| address.to_canonical())
-}
-
-/// Formats the `Forwarded` element for this hop.
-fn forwarded_element(client: &Client) -> String {
-    let Client { ip, scheme, .. } = client;
-    match ip {
-        IpAddr::V4(ip) => format!("for={ip};proto={scheme}"),
-        IpAddr::V6(ip) => format!("for=\"[{ip}]\";proto={scheme}"),
-    }
 }
 
 #[cfg(test)]
@@ -280,17 +256,14 @@ mod tests {
     }
 
     #[test]
-    fn keeps_forwarding_headers_from_trusted_proxy() {
+    fn takes_only_the_address_and_the_scheme_from_trusted_proxy() {
         let expected = [
             "accept: */*",
-            "client-ip: 192.0.2.3",
-            "forwarded: for=192.0.2.1, for=10.0.0.1;proto=http",
-            "x-forwarded-for: 192.0.2.1, 198.51.100.7, 10.9.9.9, 10.0.0.1",
-            "x-forwarded-host: public.test:8443",
-            "x-forwarded-port: 8443",
-            "x-forwarded-prefix: /app",
+            "client-ip: 198.51.100.7",
+            "x-forwarded-for: 198.51.100.7, 10.9.9.9, 10.0.0.1",
+            "x-forwarded-host: a.test",
+            "x-forwarded-port: 443",
             "x-forwarded-proto: https",
-            "x-forwarded-user: ada",
             "x-real-ip: 198.51.100.7",
         ];
         assert_eq!(upstream_headers("::ffff:10.0.0.1", "a.test", SENT_HEADERS), expected);
@@ -306,15 +279,10 @@ mod tests {
 
     #[test]
     fn ignores_invalid_forwarded_values() {
-        let sent_headers = &[
-            ("x-forwarded-for", "192.0.2.1, unknown, [fd00::1]:80"),
-            ("x-forwarded-proto", "https, http"),
-            ("x-forwarded-host", "a.test/evil"),
-            ("x-forwarded-port", "8443"),
-            ("x-forwarded-port", "80"),
-        ];
+        let sent_headers =
+            &[("x-forwarded-for", "192.0.2.1, unknown, [fd00::1]:80"), ("x-forwarded-proto", "https, http")];
         let expected = [
-            "x-forwarded-for: 192.0.2.1, unknown, [fd00::1]:80, fd00::2",
+            "x-forwarded-for: fd00::1, fd00::2",
             "x-forwarded-host: [::1]:81",
             "x-forwarded-port: 81",
             "x-forwarded-proto: http",
@@ -322,7 +290,6 @@ mod tests {
         ];
         assert_eq!(upstream_headers("fd00::2", "[::1]:81", sent_headers), expected);
         let expected = [
-            "forwarded: for=_x, for=\"[fd00::2]\";proto=http",
             "x-forwarded-for: fd00::2",
             "x-forwarded-host: [::1]",
             "x-forwarded-port: 443",

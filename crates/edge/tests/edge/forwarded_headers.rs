@@ -1,15 +1,17 @@
 //! Tests of `X-Forwarded-*` and related headers, which identify the client to the application.
 
+use crate::guards::PROTOCOL_HEADERS;
 use crate::support::{App, Authority, Client, Edge, EdgeBuilder, HOST, RequestHead, choice, table, target};
 
 const SPOOFED_HEADERS: &str = "X-Forwarded-For: 10.0.0.1\r\nX-Forwarded-For: 10.0.0.2\r\nx-forwarded-for: 10.0.0.3\r\n\
     X-Forwarded-Proto: https\r\nX-Forwarded-Host: evil.test\r\nX-Forwarded-Port: 1\r\nX-Forwarded-Prefix: /p\r\n\
     X-Real-IP: 10.0.0.4\r\nForwarded: for=1.1.1.1\r\nX_Forwarded_For: 9.9.9.9\r\nX-Forwarded_For: 9.9.9.8\r\n\
     Connection: X-Forwarded-For, X-Forwarded-Port, X-Real-IP, X-Secret\r\nX-Secret: 1\r\nAccept: */*\r\n\
+    True-Client-IP: 1.1.1.1\r\nX-Request-Id: evil\r\nX-Forwarded-User: evil\r\n\
     Temps-Environment: 7\r\nTemps-Release: 7\r\nTemps-Host: evil.test\r\n";
 
-async fn send_spoofed_headers(mut client: Client, app: &App) -> RequestHead {
-    client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}:81\r\n{SPOOFED_HEADERS}\r\n")).await;
+async fn send_spoofed_headers(mut client: Client, app: &App, protocol: &str) -> RequestHead {
+    client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}:81\r\n{protocol}{SPOOFED_HEADERS}\r\n")).await;
     let response = client.read_response().await;
     assert_eq!(response.status, 200, "{}", response.text());
     app.requests().pop().unwrap()
@@ -20,7 +22,7 @@ fn assert_headers(head: &RequestHead, expected: &[(&str, &str)]) {
         assert_eq!(head.header_values(name), [*value], "{name} in {}", head.raw);
     }
     let lowercase_head = head.raw.to_lowercase();
-    for forbidden in ["9.9.9", "secret", "temps-", "connection:"] {
+    for forbidden in ["9.9.9", "secret", "temps-", "connection: x-"] {
         assert!(!lowercase_head.contains(forbidden), "{forbidden} in {}", head.raw);
     }
 }
@@ -44,21 +46,24 @@ fn assert_spoofed_headers_replaced(head: &RequestHead, peer: &str) {
     }
 }
 
-/// Asserts that the headers from the trusted proxy at 127.0.0.2 were honoured.
+/// Asserts that the trusted proxy at 127.0.0.2 has supplied the address and the scheme, and nothing else.
 fn assert_proxy_headers_honoured(head: &RequestHead) {
     assert_headers(
         head,
         &[
-            ("x-forwarded-for", "10.0.0.1, 10.0.0.2, 10.0.0.3, 127.0.0.2"),
+            ("x-forwarded-for", "10.0.0.3, 127.0.0.2"),
             ("x-real-ip", "10.0.0.3"),
-            ("forwarded", "for=1.1.1.1, for=127.0.0.2;proto=http"),
+            ("true-client-ip", "10.0.0.3"),
             ("x-forwarded-proto", "https"),
-            ("x-forwarded-host", "evil.test"),
-            ("x-forwarded-port", "1"),
-            ("x-forwarded-prefix", "/p"),
+            ("x-forwarded-host", "a.test:81"),
+            ("x-forwarded-port", "81"),
             ("host", "a.test:81"),
         ],
     );
+    let lowercase_head = head.raw.to_lowercase();
+    for forbidden in ["1.1.1.1", "evil", "prefix", "forwarded:"] {
+        assert!(!lowercase_head.contains(forbidden), "{forbidden} in {}", head.raw);
+    }
 }
 
 fn sorted_lines(head: &RequestHead) -> Vec<String> {
@@ -74,13 +79,13 @@ async fn replaces_spoofed_forwarding_headers() {
     let app = App::start("a").await;
     edge.apply_table(1, table(vec![choice(1, 1, 1)], vec![target(1, 1, &app)], &[])).await;
     assert_spoofed_headers_replaced(
-        &send_spoofed_headers(Client::connect(edge.http).await, &app).await,
+        &send_spoofed_headers(Client::connect(edge.http).await, &app, "").await,
         "127.0.0.1",
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn honours_trusted_proxy_headers_through_any_node() {
+async fn takes_only_address_and_scheme_from_trusted_proxy_through_any_node() {
     let authority = Authority::new();
     let builder = |node| EdgeBuilder {
         trusted_proxies: vec!["127.0.0.2/32".parse().unwrap()],
@@ -90,14 +95,16 @@ async fn honours_trusted_proxy_headers_through_any_node() {
     let app = App::start("a").await;
     ingress.apply_table(1, table(vec![choice(1, 2, 1)], vec![], &[&app_edge])).await;
     app_edge.apply_table(1, table(vec![choice(1, 2, 1)], vec![target(1, 1, &app)], &[&ingress])).await;
-    let mut headers_by_edge = Vec::new();
-    for edge in [&ingress, &app_edge] {
-        let direct_head = send_spoofed_headers(Client::connect(edge.http).await, &app).await;
-        assert_spoofed_headers_replaced(&direct_head, "127.0.0.1");
-        let proxied_head =
-            send_spoofed_headers(Client::connect_from("127.0.0.2", edge.http).await, &app).await;
-        assert_proxy_headers_honoured(&proxied_head);
-        headers_by_edge.push((sorted_lines(&direct_head), sorted_lines(&proxied_head)));
+    for protocol in PROTOCOL_HEADERS {
+        let mut headers_by_edge = Vec::new();
+        for edge in [&ingress, &app_edge] {
+            let direct_head = send_spoofed_headers(Client::connect(edge.http).await, &app, protocol).await;
+            assert_spoofed_headers_replaced(&direct_head, "127.0.0.1");
+            let proxy = Client::connect_from("127.0.0.2", edge.http).await;
+            let proxied_head = send_spoofed_headers(proxy, &app, protocol).await;
+            assert_proxy_headers_honoured(&proxied_head);
+            headers_by_edge.push((sorted_lines(&direct_head), sorted_lines(&proxied_head)));
+        }
+        assert_eq!(headers_by_edge[0], headers_by_edge[1]);
     }
-    assert_eq!(headers_by_edge[0], headers_by_edge[1]);
 }
