@@ -47,6 +47,30 @@ async fn cookie_replaces_password_and_frees_authorization_header() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_access_rule_keeps_responses_out_of_shared_caches() {
+    let app = app_with_response(
+        "HTTP/1.1 200 OK\r\nCache-Control: public, max-age=9\r\nCDN-Cache-Control: max-age=9\r\nContent-Length: 0\r\n\r\n",
+    )
+    .await;
+    let private = (Some("private, max-age=9"), None);
+    for (options, expected) in [
+        (Options { allow: vec!["127.0.0.0/8".to_owned()], ..Options::default() }, private),
+        (Options { login: Some(LOGIN_HASH.to_owned()), ..Options::default() }, private),
+        (Options::default(), (Some("public, max-age=9"), Some("max-age=9"))),
+    ] {
+        for edge in &start_edge_pair_with(&app, |route| route.options = options.clone()).await {
+            for protocol in PROTOCOL_HEADERS {
+                let response = get_with_headers(edge, "/main.js", &format!("{protocol}{AUTH_HEADER}")).await;
+                assert_eq!(
+                    (response.header("cache-control"), response.header("cdn-cache-control")),
+                    expected
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn password_reaches_only_the_release_that_asks_for_it() {
     let authority = Authority::new();
     let (ingress, app_edge) =

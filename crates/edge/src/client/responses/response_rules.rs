@@ -19,8 +19,8 @@ const ROBOTS_TAG: HeaderName = HeaderName::from_static("x-robots-tag");
 #[derive(Debug)]
 pub(in crate::client) struct ResponseRules {
     is_preview: bool,
-    /// Whether a cookie may have admitted the request. Shared caches know `Authorization`, but not this cookie,
-    /// and would serve the response to anybody.
+    /// Whether the route has a password or an allowlist. A shared cache applies neither, and would serve the
+    /// response to anybody.
     is_private: bool,
     /// Cookie that admits the browser on later requests.
     login_cookie: Option<HeaderValue>,
@@ -33,7 +33,7 @@ pub(in crate::client) struct ResponseRules {
 }
 
 impl ResponseRules {
-    /// Returns `None` if the route has no options, no login cookie and no HSTS.
+    /// Returns `None` if the route has no options, no access rules and no HSTS.
     pub(in crate::client) fn for_request(
         route: &Route,
         client: &Client,
@@ -41,7 +41,7 @@ impl ResponseRules {
         headers: &HeaderMap,
     ) -> Option<Self> {
         let options = route.options.as_ref();
-        let is_private = route.access.rules().any(Rules::uses_cookie);
+        let is_private = route.access.rules().any(Rules::is_restrictive);
         let hsts_max_age = route.hsts_max_age.filter(|_| client.cert.is_some());
         if options.is_none() && !is_private && hsts_max_age.is_none() {
             return None;

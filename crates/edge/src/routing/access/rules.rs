@@ -148,6 +148,11 @@ impl Rules {
         self.cookie.is_some()
     }
 
+    /// Returns whether there is a password or an allowlist. A release can have neither beside one that does.
+    pub(crate) fn is_restrictive(&self) -> bool {
+        self.login_hash.is_some() || self.networks.is_some()
+    }
+
     /// Returns the `name=value` cookie to set if the browser sent the password but has no cookie yet.
     pub(crate) fn new_cookie(&self, requester: &Requester<'_>, headers: &HeaderMap) -> Option<&str> {
         self.cookie
