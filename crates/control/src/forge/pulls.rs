@@ -99,7 +99,14 @@ impl ForgeClient {
             }
             let page = match self.pull_page(&url, cache.get(&url)).await {
                 Err(error) if error.is_refusal() && pages.is_empty() => {
-                    return if self.has_pulls_disabled().await { Ok(()) } else { Err(error) };
+                    return match self.has_pulls_disabled().await {
+                        false => Err(error),
+                        true if with_preview.is_empty() => Ok(()),
+                        // The setting closes no pull request, and somebody may undo it.
+                        true => Err(ForgeError::temporary(
+                            "they are switched off at the forge, so their previews stay until they expire; switch them on, or remove the previews",
+                        )),
+                    };
                 }
                 result => result?,
             };

@@ -205,10 +205,13 @@ async fn distinguishes_disabled_pull_requests_from_missing_access() {
             false => (status, json!({ "message": "not for t0ken" }).to_string()),
         })
         .await;
-        match open_numbers(&client(forge, &mock, &token("t0ken")).await, &[1]).await {
+        let client = client(forge, &mock, &token("t0ken")).await;
+        match open_numbers(&client, &[]).await {
             Ok(numbers) => assert!(is_disabled && numbers.is_empty()),
             Err(error) => assert!(!is_disabled && error.contains("not for ***"), "{error}"),
         }
+        let error = open_numbers(&client, &[1]).await.expect_err("the preview would be removed");
+        assert_eq!(error.contains("switched off"), is_disabled, "{error}");
     }
 }
 
