@@ -1,10 +1,12 @@
-//! `temps recover` with local processes and a directory. The suite `storage` has databases, volumes and a bucket.
+//! `temps recover` from a directory. The suite `storage` has databases, volumes and a bucket.
 
 use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
 use std::time::Duration;
 
 use temps_tests::app::App;
-use temps_tests::clients::cli::CliOutput;
+use temps_tests::clients::cli::{Cli, CliOutput};
 use temps_tests::clients::{dashboard, http_client};
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
@@ -28,24 +30,62 @@ fn check_version(cluster: &Cluster, node: usize, version: &str) -> Result {
     Ok(())
 }
 
-#[test]
-#[ignore = "needs Chromium"]
-fn one_command_recovers_a_cluster_but_never_a_living_one() -> Result {
-    let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
+/// Backs the cluster up to a directory, with what its releases run. Returns that directory and the recovery key's file.
+fn back_up(cluster: &Cluster) -> Result<[String; 2]> {
     let [share, key] = ["nas", "recovery.key"].map(|name| cluster.root().join(name).display().to_string());
     fs::create_dir(&share)?;
-    for version in ["v1", "v2"] {
-        cluster.deploy_ok(&App::quick(version)?)?;
-    }
     cluster.cli().text(&["cluster", "recovery-key", "--file", &key])?;
     cluster.cli().text(&["backups", "add", "nas", "--to", &share])?;
     cluster.cli().text(&["backups", "protect", "nas"])?;
-    wait::until("the bundles to be off-site", TIMEOUT, || {
+    wait::until("the releases to be off-site", TIMEOUT, || {
         let view = cluster.cli().json(&["backups"]).unwrap_or_default();
         json_list(&view, "exposures")
             .iter()
             .any(|e| e["kind"] == "images" && e["all_machines"]["extent"] == "nothing")
     })?;
+    Ok([share, key])
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn containers_of_a_drill_serve_but_reach_no_other_machine() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Docker, 1, "15s")?;
+    let app = App::quick("v1")?.set("processes.web.instances", 1)?.with_build_step("COPY busybox /busybox");
+    fs::copy("/bin/busybox", Path::new(&cluster.write_app(&app)?).join("busybox"))?;
+    cluster.deploy_ok(&app)?;
+    let mail_service = TcpListener::bind((cluster.host_ip(), 0))?;
+    let address = mail_service.local_addr()?;
+    let (ip, port) = (address.ip(), address.port());
+    let probe = format!("/busybox nc -w 5 {ip} {port} -e /busybox true && echo reached || echo confined");
+    let check_probes = |cluster: &Cluster, expected: &str| -> Result {
+        for command in ["exec", "run"] {
+            let output =
+                cluster.cli().text(&[command, "-p", "hello", "--", "/busybox", "sh", "-c", &probe])?;
+            check_eq!(output.trim(), expected, "a connection from `temps {command}`");
+        }
+        Ok(())
+    };
+    check_probes(&cluster, "reached")?;
+    let [share, key] = back_up(&cluster)?;
+
+    cluster.nodes[0].destroy()?;
+    cluster.nodes[0] = cluster.new_node("n2", "15s")?;
+    let output = cluster.nodes[0].recover(&["--from", &share, "--key-file", &key, "--rehearse"])?;
+    check_output(&output, 0, "The rehearsal succeeded")?;
+    cluster.use_recovered_token(0)?;
+    check_version(&cluster, 0, "v1")?;
+    check_probes(&cluster, "confined")?;
+    cluster.close()
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn one_command_recovers_a_cluster_but_never_a_living_one() -> Result {
+    let mut cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
+    for version in ["v1", "v2"] {
+        cluster.deploy_ok(&App::quick(version)?)?;
+    }
+    let [share, key] = back_up(&cluster)?;
     for name in ["n2", "n3"] {
         cluster.nodes.push(cluster.new_node(name, "15s")?);
     }
@@ -54,8 +94,12 @@ fn one_command_recovers_a_cluster_but_never_a_living_one() -> Result {
 
     check_output(&cluster.nodes[0].recover(&real)?, 1, "already belongs to a cluster")?;
     check_output(&cluster.nodes[1].recover(&real)?, 1, "the cluster is not lost: n1 responds")?;
-    check_output(&cluster.nodes[1].recover(&rehearsal)?, 0, "The rehearsal succeeded")?;
-    check_version(&cluster, 1, "v2")?;
+    // A local process could reach everything with its real secrets, so the drill starts it only on request.
+    check_output(&cluster.nodes[1].recover(&rehearsal)?, 0, "left stopped")?;
+    check!(check_version(&cluster, 1, "v2").is_err(), "the drill has started a local process");
+    let drill = Cli { token: cluster.nodes[1].admin_token()?, ..cluster.cli_at(&[1]) };
+    drill.text(&["start", "-p", "hello"])?;
+    wait::until("the application to start", TIMEOUT, || check_version(&cluster, 1, "v2").is_ok())?;
     check_output(&cluster.nodes[1].recover(&real)?, 1, "already has a rehearsal")?;
     cluster.cli_at(&[0]).text(&["projects", "create", "still-in-charge"])?;
     check!(

@@ -19,6 +19,7 @@ use ipnet::Ipv4Net;
 use temps_core::databases::SOCKET_MOUNT;
 use temps_core::model::{InjectedFiles, Redacted};
 use temps_core::nodes::assignment::InstanceTask;
+use temps_core::recovery;
 
 pub use self::subnet::AddressRange;
 use super::DockerRuntime;
@@ -53,6 +54,8 @@ pub(super) struct SharedNetwork {
     pub(super) mode: String,
     /// Whether Temps has enabled IPv6 on the network. `false` if IPv6 comes from the engine's defaults.
     pub(super) has_ipv6: bool,
+    /// Whether the network has no route out of the machine.
+    is_internal: bool,
 }
 
 impl SharedNetwork {
@@ -78,6 +81,13 @@ async fn ensure_network(runtime: &DockerRuntime, task: &InstanceTask) -> Result<
     let owner = &runtime.owner;
     let names = (task.project.as_str(), task.environment.as_str());
     if let Some(network) = deduplicate_networks(engine, owner, names).await? {
+        // A drill and a real recovery from the same backup give their networks the same names.
+        if network.is_internal != is_confined(runtime, task) {
+            return Err(EngineError::Refused(format!(
+                "the network {} is left from an earlier recovery on this machine: remove it and its containers",
+                owner.network_name(names)
+            )));
+        }
         return Ok(network);
     }
     create::create(runtime, task).await?;
@@ -87,6 +97,12 @@ async fn ensure_network(runtime: &DockerRuntime, task: &InstanceTask) -> Result<
     })
 }
 
+/// Whether an instance must not connect to other machines. In a recovery drill, applications have their real
+/// secrets, and would send mail or write to external databases. Managed databases need their bucket.
+fn is_confined(runtime: &DockerRuntime, task: &InstanceTask) -> bool {
+    !task.is_database && runtime.ledger.as_ref().is_some_and(|ledger| recovery::is_rehearsal(&ledger.state()))
+}
+
 /// Ensures that the instance's network, volumes and host name helper containers exist.
 pub(super) async fn ensure_resources(
     runtime: &DockerRuntime,
@@ -94,7 +110,8 @@ pub(super) async fn ensure_resources(
 ) -> Result<SharedResources, StartError> {
     let task = &job.task;
     let network = if task.instance.is_rehearsal {
-        SharedNetwork { mode: rehearsal::create_network(runtime, task).await?, has_ipv6: false }
+        let mode = rehearsal::create_network(runtime, task).await?;
+        SharedNetwork { mode, has_ipv6: false, is_internal: true }
     } else {
         // Serialize creation, because the engine allows two networks with the same name.
         let _guard = runtime.network_create_lock.lock().await;
@@ -154,7 +171,7 @@ async fn find_networks(
     let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
     let networks =
         engine.call(QUICK_TIMEOUT, |docker| async move { docker.list_networks(Some(options)).await }).await?;
-    let matching_networks: Vec<Network> =
+    let mut matching_networks: Vec<Network> =
         networks.into_iter().filter(|n| n.name.as_ref() == Some(&name)).collect();
     let expected_labels = network_labels(owner, names);
     let is_managed = |network: &&Network| {
@@ -166,15 +183,15 @@ async fn find_networks(
             "the network {name} exists and does not belong to this cluster: remove or rename the network"
         )));
     }
-    let mut networks_by_age: Vec<_> = matching_networks
-        .into_iter()
-        .map(|n| (n.created, n.id, n.options.is_some_and(|options| options.contains_key(create::IPV6_MODE))))
-        .collect();
-    networks_by_age.sort();
-    Ok(networks_by_age
-        .into_iter()
-        .filter_map(|(_, id, has_ipv6)| Some(SharedNetwork { mode: id?, has_ipv6 }))
-        .collect())
+    matching_networks.sort_by(|a, b| (&a.created, &a.id).cmp(&(&b.created, &b.id)));
+    let describe = |network: Network| {
+        Some(SharedNetwork {
+            mode: network.id?,
+            has_ipv6: network.options.is_some_and(|options| options.contains_key(create::IPV6_MODE)),
+            is_internal: network.internal == Some(true),
+        })
+    };
+    Ok(matching_networks.into_iter().filter_map(describe).collect())
 }
 
 /// Returns an environment's host name helper containers if they are its only containers. Returns `None`

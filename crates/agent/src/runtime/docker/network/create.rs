@@ -14,7 +14,7 @@ use temps_core::nodes::assignment::InstanceTask;
 use temps_core::text::docker::DockerMessage;
 
 use super::subnet::Size;
-use super::{daemon_settings, ipv6, list_all, mtu, network_labels, subnet, subnets_of};
+use super::{daemon_settings, ipv6, is_confined, list_all, mtu, network_labels, subnet, subnets_of};
 use crate::host::routes;
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::engine::{EngineError, SLOW_TIMEOUT};
@@ -45,7 +45,7 @@ pub(super) async fn create(runtime: &DockerRuntime, task: &InstanceTask) -> Resu
     taken = Ipv4Net::aggregate(&[taken, foreign.clone()].concat());
 
     let settings = daemon_settings::read(engine).await;
-    let wants_ipv6 = runtime.network_options.ipv6.unwrap_or(true);
+    let wants_ipv6 = runtime.network_options.ipv6.unwrap_or(true) && !is_confined(runtime, task);
     let has_ipv6 = wants_ipv6 && ipv6::has_route() && ipv6::obstacle(engine, &settings).await.is_none();
     let mut ipv6_subnet = has_ipv6.then(ipv6::new_subnet);
     let mut ipv6_error = None;
@@ -167,6 +167,8 @@ fn request(
         driver: Some("bridge".to_owned()),
         labels: Some(network_labels(&runtime.owner, names)),
         options: Some(options),
+        // The edge still reaches the containers of an internal network, and they reach their links through it.
+        internal: Some(is_confined(runtime, task)),
         // Enable IPv6 if there is an IPv6 subnet, and disable it if server.toml has `ipv6 = false`. In all
         // other cases, use the engine's default.
         enable_ipv6: ipv6_subnet

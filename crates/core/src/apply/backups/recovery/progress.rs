@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::apply::ApplyContext;
 use crate::model::{
     EnvironmentId, EnvironmentStatus, EventKind, RecoveredApplication, RecoveredVolumes, RecoveryStage,
+    RuntimeKind,
 };
 use crate::nodes::outage;
 use crate::{recovery, volumes};
@@ -77,6 +78,13 @@ impl ApplyContext<'_> {
         }
         if !recovery::unmet_needs(self.state, environment).is_empty() {
             return RecoveryStage::Held;
+        }
+        // The containers of a drill have no route out of the machine. Nothing can confine a local process in that
+        // way, and it has the real secrets.
+        let release = self.state.release(environment.current);
+        let is_local_process = release.is_some_and(|r| r.source.runtime() == RuntimeKind::Process);
+        if is_local_process && recovery::is_rehearsal(self.state) && self.format.isolates_drills() {
+            return RecoveryStage::Stopped;
         }
         self.reset_backoff(id);
         self.set_status(id, EnvironmentStatus::Active);
