@@ -16,7 +16,7 @@ use temps_wire::proto::{
     EnvironmentVolumes, ListVolumesRequest, ListVolumesResponse, MoveVolumesRequest, RemoveVolumeRequest,
     RestoreVolumesRequest, Volume, VolumesRequest,
 };
-use temps_wire::states::{KeptState, VolumeState};
+use temps_wire::states::VolumeState;
 
 use super::{Console, versions};
 use crate::exit::{Code, Failure};
@@ -183,23 +183,6 @@ pub(super) async fn announce_moves(console: &mut Console, node: &str) {
             view::subject(set),
             escape(&set.move_pause)
         ));
-    }
-}
-
-/// Warns, before `node` is removed, that it still stores volumes left behind by removed containers. The
-/// cluster loses access to those volumes when the node is removed.
-pub(super) async fn warn_about_kept_data(console: &mut Console, client: &Client, node: &str) {
-    // Ignore errors, because an older cluster does not support this request. Such a cluster does not retain
-    // the volumes of removed containers either.
-    let all = fetch_with_kept(client, "", "").await.unwrap_or_default().kept;
-    for kept in all
-        .iter()
-        .filter(|kept| kept.node == node && kept.state() == Some(KeptState::Kept) && !kept.process.is_empty())
-    {
-        console.screen.warn(&escape(&format!(
-            "{node} keeps {} of {} ({}). If you need it, first run `temps nodes uncordon {node}` and `temps volumes adopt v{}`; afterwards it is only in the Docker volume {} on that machine",
-            kept.path, kept.project, kept.environment, kept.id, kept.docker_volume
-        )));
     }
 }
 

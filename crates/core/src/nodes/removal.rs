@@ -5,12 +5,11 @@ use super::drain::{display_name, releases_only_on};
 use crate::command::Rejection;
 use crate::databases::DatabaseView;
 use crate::model::{
-    BackupPlace, ClusterState, DatabasePart, Instance, Millis, Node, NodeId, NodeStatus, ObservedState,
-    Phase, VolumeSet,
+    BackupPlace, ClusterState, DatabasePart, Instance, KeptStatus, KeptVolume, Millis, Node, NodeId,
+    NodeStatus, ObservedState, Phase, VolumeSet,
 };
 use crate::plan::LOST_NODE_STOP_MARGIN;
-use crate::volumes;
-use crate::{databases, text};
+use crate::{container_data, databases, text, volumes};
 
 /// Checks that a node can be removed now. `force` allows the removal even if data would be lost.
 ///
@@ -89,6 +88,15 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
             set.project, set.environment
         ));
     }
+    if let Some(KeptVolume { id: volume, data, .. }) = container_data::kept_on(state, id)
+        .find(|kept| is_needed(state, kept))
+        .filter(|_| state.format().protects_kept_volumes())
+    {
+        return conflict_error(format!(
+            "{name} keeps {} of {} ({}) as {volume}, which would be lost with the node. To use that data, run `temps nodes uncordon {name}` and `temps volumes adopt {volume}`. Otherwise run `temps volumes rm {volume}`, or use --force; `temps volumes list` shows all kept data",
+            data.source.path, data.project, data.environment
+        ));
+    }
     let unreplicated_ids = releases_only_on(state, id);
     let Some(release) = unreplicated_ids.first().and_then(|id| state.releases.get(id)) else { return Ok(()) };
     let environment = display_name(state, state.environments.get(&release.environment));
@@ -101,6 +109,18 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
             format!("{problem}; bring the node back, or use --force and deploy the release again")
         }
     })
+}
+
+/// Whether a kept volume has data of a permanent environment's process that nobody has adopted or given up.
+fn is_needed(state: &ClusterState, kept: &KeptVolume) -> bool {
+    let data = &kept.data;
+    let environment = data.environment_id.and_then(|id| state.environments.get(&id));
+    let is_disposable = state
+        .release(environment.and_then(|environment| environment.current))
+        .is_some_and(|release| container_data::is_disposable(&release.spec.disposable, &data.source.path));
+    kept.status == KeptStatus::Kept
+        && data.process.is_some()
+        && !(data.is_missing || data.preview || is_disposable)
 }
 
 /// Describes the work that must finish or move before a live node can be removed.

@@ -18,7 +18,6 @@ pub(super) async fn remove(
     let confirm_mode = console.settings.confirm_mode(consent);
     let client = console.client()?;
     let name = escape(&node.name);
-    super::super::volumes::warn_about_kept_data(console, &client, &node.name).await;
     console.screen.confirm(&confirmation_prompt(node, force), confirm_mode)?;
     let request = RemoveNodeRequest { node: node.id, force };
     let response = client.call(|mut api| async move { api.remove_node(request).await }).await?;
