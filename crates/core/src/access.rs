@@ -35,11 +35,14 @@ pub fn format_time_left(millis: Millis) -> String {
     }
 }
 
+/// Describes a grant whose projects have all been removed.
+pub(crate) const NO_ROLE: &str = "without a role";
+
 /// Formats a grant: `admin`, or `deployer in my-app, viewer in shop`.
 #[must_use]
 pub fn format_grant(role: &str, projects: &BTreeMap<String, String>) -> String {
     if projects.is_empty() {
-        return role.to_owned();
+        return if role.is_empty() { NO_ROLE } else { role }.to_owned();
     }
     let grants: Vec<_> = projects.iter().map(|(project, role)| format!("{role} in {project}")).collect();
     grants.join(", ")

@@ -25,6 +25,24 @@ fn postgres_follows_a_live_database_and_cuts_over() -> Result {
     cluster.close()
 }
 
+#[test]
+#[ignore = "needs Docker"]
+fn database_that_follows_is_removed_only_after_its_import_is_abandoned() -> Result {
+    let cluster = databases::start_cluster(1)?;
+    run(&cluster, &format!("create {DATABASE}"))?;
+    let source = PlainServer::start(&cluster, 0, "wal_level = logical")?;
+    source.query("create table orders (id int primary key)")?;
+    run(&cluster, &format!("import {DATABASE} --from {} --follow", source.url()))?;
+    check_refusal(run(&cluster, &format!("rm {DATABASE}")), "--abandon")?;
+
+    // Without its source, the import cannot drop the slot, and says how to do that.
+    drop(source);
+    check_refusal(run(&cluster, &format!("rm {DATABASE}")), "--abandon")?;
+    check_refusal(run(&cluster, &format!("import {DATABASE} --abandon")), "pg_drop_replication_slot")?;
+    run(&cluster, &format!("rm {DATABASE}"))?;
+    cluster.close()
+}
+
 /// The old node refuses the current operation with a sentence, and the upgraded node with an error code.
 #[test]
 #[ignore = "needs Docker"]
@@ -54,7 +72,7 @@ fn move_in(cluster: &Cluster, source: &PlainServer<'_>) -> Result {
     source.query("alter table pgbench_history add id serial primary key")?;
     source.shell("pgbench --no-vacuum --client=2 --rate=50 --time=3600 >/tmp/pgbench 2>&1 &")?;
     run(cluster, &follow)?;
-    check_refusal(cluster.cli().text(&["databases", "rm", DATABASE]), "replication slot")?;
+    check_refusal(run(cluster, &format!("rm {DATABASE}")), "replication slot")?;
 
     run(cluster, &format!("backup {DATABASE}"))?;
     run(cluster, &format!("restore {DATABASE} --as restored"))?;

@@ -32,7 +32,8 @@ impl Scope<'_> {
         };
         match self {
             Self::Cluster => grant.global_role(),
-            Self::Listing | Self::Anywhere => grant.highest_role(),
+            // Somebody whose last project was removed still has an account, and sees empty lists.
+            Self::Listing | Self::Anywhere => grant.highest_role().or(Some(Role::Viewer)),
             Self::Project(name) => grant.project_role(name),
             Self::Deployment(number) => role_in_project(state.project_of(DeploymentId(number))),
             Self::Instance(number) => {

@@ -2,6 +2,7 @@
 
 mod access;
 pub(crate) mod activity;
+mod following;
 pub(super) mod relay;
 mod removed;
 mod view;
@@ -29,7 +30,7 @@ use super::deployments::bundles;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
-use crate::handlers::projects::names;
+use crate::handlers::projects::{lifecycle, names};
 use crate::limits;
 use crate::result::ApiResult;
 use crate::transfer::IncomingArtifact;
@@ -223,7 +224,11 @@ pub(crate) async fn remove(
     caller: Caller,
     request: DatabaseName,
 ) -> ApiResult<DatabaseChanged> {
-    propose(context, &caller, request.database, DatabaseRequest::Remove).await
+    let state = context.read_fresh().await?;
+    following::refuse_removal(context, &state, &request.database).await?;
+    let revoked = lifecycle::describe_revoked(&state, &caller, &request.database);
+    let changed = propose(context, &caller, request.database, DatabaseRequest::Remove).await?;
+    Ok(DatabaseChanged { revoked, ..changed })
 }
 
 /// Translates a request for a database operation, such as `export`, into the command that performs it in the
@@ -298,7 +303,11 @@ async fn propose(
     limits::check_text_length("the database's name", &name)?;
     let outcome = context.propose(caller, Command::Database { name, request }).await?.outcome;
     let deployment = if let Outcome::Done(Resource::Deployment(id)) = outcome { Some(id.0) } else { None };
-    Ok(DatabaseChanged { no_change: matches!(outcome, Outcome::NoChange(_)), deployment })
+    Ok(DatabaseChanged {
+        no_change: matches!(outcome, Outcome::NoChange(_)),
+        deployment,
+        revoked: Vec::new(),
+    })
 }
 
 async fn store_build_context(

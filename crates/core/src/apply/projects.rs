@@ -1,5 +1,6 @@
 //! Applies changes to projects and environments: their settings, secrets, jobs, previews and repositories.
 
+mod deletion;
 pub(super) mod jobs;
 pub(super) mod lifecycle;
 pub(super) mod previews;

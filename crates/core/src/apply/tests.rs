@@ -28,6 +28,7 @@ mod previews;
 mod prune;
 mod pushed_refs;
 mod recovery;
+mod removal;
 mod route_options;
 mod second_factor;
 mod secrets;

@@ -53,8 +53,8 @@ fn isolation_previews_cannot_read_retired_secret() -> Result {
     })
 }
 
-/// Removing a project also removes its repository and that repository's notification channel. Resources that
-/// merely refer to the project by name are kept, and the command lists them.
+/// Removing a project also removes its repository and that repository's notification channel. The command
+/// lists the tokens that lose the project.
 #[test]
 #[ignore = "needs Gitea"]
 fn isolation_removed_project_leaves_no_repository_or_channel() -> Result {

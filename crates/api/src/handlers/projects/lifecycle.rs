@@ -106,36 +106,34 @@ async fn remove(
     // List the volumes first, because the removal may immediately delete the environments from the cluster
     // state.
     let volumes = remaining_volumes::list(context, &project, environment.as_deref()).await;
-    let references = match environment {
-        None => describe_references(&context.ledger.state(), caller, &project),
-        Some(_) => Vec::new(),
+    let state = context.ledger.state();
+    let (revoked, references) = match environment {
+        None => (describe_revoked(&state, caller, &project), describe_references(&state, caller, &project)),
+        Some(_) => Default::default(),
     };
     let response = propose_change(context, caller, Lifecycle::Remove { project, environment }).await?;
-    Ok(LifecycleChanged { volumes, references, ..response })
+    Ok(LifecycleChanged { volumes, references, revoked, ..response })
 }
 
-/// Describes the tokens, users, channels and networks that refer to the project by name. If the caller may
-/// not list them, gives only their number.
+/// Describes the tokens, users and channels that lose the project when it is removed.
+pub(in crate::handlers) fn describe_revoked(
+    state: &ClusterState,
+    caller: &Caller,
+    project: &str,
+) -> Vec<String> {
+    if !state.format().revokes_removed_projects() {
+        return Vec::new();
+    }
+    let is_admin = caller.grant.global_role() == Some(Role::Admin);
+    visible_to_caller(holders(state, project).map(|text| (text, is_admin)))
+}
+
+/// Describes what keeps the project's name after its removal: the `[network]` sections of other projects, which
+/// only a deployment can change, and before log format 23 also the tokens, users and channels.
 fn describe_references(state: &ClusterState, caller: &Caller, project: &str) -> Vec<String> {
     let is_admin = caller.grant.global_role() == Some(Role::Admin);
-    let mentions_project =
-        |grant: &Grant| grant.global_role().is_none() && grant.project_role(project).is_some();
-    let token_refs = state
-        .tokens
-        .values()
-        .filter(|token| mentions_project(&token.grant))
-        .map(|t| format!("token {}", t.name));
-    let user_refs = state
-        .people
-        .by_id
-        .values()
-        .filter(|p| mentions_project(&p.grant))
-        .map(|p| format!("person {}", p.name));
-    let channels = state.notifications.channels.values();
-    let channels =
-        channels.filter(|c| c.projects.contains(project) && !matches!(c.receiver, Receiver::Forge { .. }));
-    let channel_refs = channels.map(|channel| format!("notification channel {}", channel.name));
-    let network_refs = state.environments.values().filter_map(|environment| {
+    let holders = holders(state, project).filter(|_| !state.format().revokes_removed_projects());
+    let networks = state.environments.values().filter_map(|environment| {
         let other_project =
             state.project_of_environment(environment.id).filter(|other_project| *other_project != project)?;
         let network = &state.release(environment.current)?.spec.network;
@@ -145,12 +143,28 @@ fn describe_references(state: &ClusterState, caller: &Caller, project: &str) -> 
             (format!("[network] of {other_project} ({})", environment.name), caller.can_view(other_project))
         })
     });
-    let references =
-        token_refs.chain(user_refs).chain(channel_refs).map(|text| (text, is_admin)).chain(network_refs);
-    let (visible_refs, hidden_refs): (Vec<_>, Vec<_>) = references.partition(|(_, is_visible)| *is_visible);
-    let hidden_summary = (!hidden_refs.is_empty())
-        .then(|| format!("{} reference(s) visible only to a cluster admin", hidden_refs.len()));
-    visible_refs.into_iter().map(|(text, _)| text).chain(hidden_summary).collect()
+    visible_to_caller(holders.map(|text| (text, is_admin)).chain(networks))
+}
+
+/// Names the tokens, users and channels that list the project.
+fn holders(state: &ClusterState, project: &str) -> impl Iterator<Item = String> {
+    let lists_project =
+        |grant: &Grant| grant.global_role().is_none() && grant.project_role(project).is_some();
+    let tokens = state.tokens.values().filter(move |token| lists_project(&token.grant));
+    let users = state.people.by_id.values().filter(move |user| lists_project(&user.grant));
+    let channels = (state.notifications.channels.values())
+        .filter(|c| c.projects.contains(project) && !matches!(c.receiver, Receiver::Forge { .. }));
+    (tokens.map(|token| format!("token {}", token.name)))
+        .chain(users.map(|user| format!("person {}", user.name)))
+        .chain(channels.map(|channel| format!("notification channel {}", channel.name)))
+}
+
+/// Replaces the entries that the caller may not list with their number.
+fn visible_to_caller(entries: impl Iterator<Item = (String, bool)>) -> Vec<String> {
+    let (visible, hidden): (Vec<_>, Vec<_>) = entries.partition(|(_, is_visible)| *is_visible);
+    let summary = (!hidden.is_empty())
+        .then(|| format!("{} reference(s) visible only to a cluster admin", hidden.len()));
+    visible.into_iter().map(|(text, _)| text).chain(summary).collect()
 }
 
 async fn propose_change(

@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, Read};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -25,9 +24,6 @@ use crate::screen::{Screen, escape};
 use crate::settings::ConfirmArgs;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// How long `temps databases rm` waits for the status of an import. The wait is limited so that a broken
-/// database can still be removed.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -180,21 +176,6 @@ pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result
     confirm(console, &question, args.consent)?;
     let options = Options { verify_all: Some(args.verify_all), ..Options::default() };
     perform(console, &args.database, "cutover", &options, None).await
-}
-
-/// Warns if removing the database would leave behind a replication slot on the source server of an import.
-pub(super) async fn warn_of_slot(console: &mut Console, database: &str) {
-    let slot = async {
-        let operation = Operation::start(console, database, "import-status").await.ok()?;
-        let result = operation.finish(&mut console.screen, &Options::default(), None).await.ok()?.result?;
-        result.get("slot")?.as_str().map(str::to_owned)
-    };
-    if let Ok(Some(slot)) = tokio::time::timeout(STATUS_TIMEOUT, slot).await {
-        console.screen.warn(&escape(&format!(
-            "the source of an import keeps WAL for the replication slot {slot} until its disk is full; \
-             run `temps databases import {database} --abandon` first, or drop the slot there"
-        )));
-    }
 }
 
 async fn perform(

@@ -10,7 +10,8 @@ use temps_wire::states::DatabaseState;
 use temps_wire::wording::databases as wording;
 
 use super::wait::POLL_INTERVAL;
-use super::{Console, fetch, import};
+use super::{Console, fetch};
+use crate::commands::projects::lifecycle::describe_revoked;
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
@@ -32,10 +33,10 @@ pub(super) async fn run(console: &mut Console, name: String, consent: ConfirmArg
         return console.print_result(&result, &escape(&format!("Deleted the keys of {name}.")));
     }
     let database = fetch(&client, &name).await?;
-    import::warn_of_slot(console, &name).await;
     let question = format!("Remove {name}? {}.", wording::removal_effect(&database));
     console.screen.confirm_by_name(&escape(&question), &name, mode)?;
-    client.send(&request, Api::remove_database).await?;
+    let revoked = client.send(&request, Api::remove_database).await?.revoked;
+    let result = json!({ "removed": name, "revoked": revoked });
     let mut text = format!("Removed {name}.");
     if database.backups.is_some_and(|backups| backups.outlive_removal) {
         console.screen.note("saving the last writes");
@@ -45,6 +46,9 @@ pub(super) async fn run(console: &mut Console, name: String, consent: ConfirmArg
             Some(removed) => describe_restore(&removed, &console.screen.options.zone),
             None => " It had no backup, so it cannot be restored.".to_owned(),
         };
+    }
+    if !revoked.is_empty() {
+        text += &format!(" {}", describe_revoked(&name, &revoked));
     }
     let volumes = format!("Its volumes are kept until you delete them; see  temps volumes list -p {name}");
     console.print_result(&result, &format!("{}\n{}", escape(&text), escape(&volumes)))

@@ -49,7 +49,8 @@ pub struct StartArgs {
 #[command(
     after_help = "Running instances finish their requests first. Then releases, history, variables, settings and certificates\n\
     are permanently deleted, and a connected repository is disconnected.\n\
-    Volumes stay on their node, and the command lists them. A new project of the same name gets empty volumes.\n\n\
+    Volumes stay on their node, and the command lists them. A new project of the same name gets empty volumes.\n\
+    Tokens, people and notification channels lose the project. A channel without another project is removed.\n\n\
     Examples:\n  temps projects rm shop\n  temps projects rm shop -e staging"
 )]
 pub struct RemoveArgs {
@@ -128,7 +129,7 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
         false => console.screen.confirm(&question, confirm_mode)?,
     }
     let client = console.client()?;
-    let LifecycleChanged { no_change, volumes, references, .. } = match &environment {
+    let LifecycleChanged { no_change, volumes, references, revoked, .. } = match &environment {
         Some(environment) => {
             let request =
                 RemoveEnvironmentRequest { project: project.clone(), environment: environment.clone() };
@@ -153,7 +154,7 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
         let volumes: Vec<_> = volumes.iter().map(volume_json).collect();
         let value = json!({
             "project": project, "environment": environment, "removed": true, "no_change": no_change, "volumes": volumes,
-            "references": references,
+            "references": references, "revoked": revoked,
         });
         console.screen.print_json(&value)?;
     } else {
@@ -166,6 +167,9 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
         for volume in &volumes {
             console.screen.print(&escape(&describe_volume(&project, volume)))?;
         }
+        if !revoked.is_empty() {
+            console.screen.print(&escape(&describe_revoked(&project, &revoked)))?;
+        }
         if !references.is_empty() {
             console.screen.print(&format!(
                 "The following entries still refer to {project} and will apply to a new project with that name:"
@@ -176,6 +180,11 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
         }
     }
     Ok(Code::Success)
+}
+
+/// Formats the sentence about the tokens, people and channels that have lost a removed project.
+pub(in crate::commands) fn describe_revoked(project: &str, revoked: &[String]) -> String {
+    format!("Revoked the access to {project} of {}.", revoked.join(", "))
 }
 
 /// Formats an output line for a volume that remains on a node after the removal.

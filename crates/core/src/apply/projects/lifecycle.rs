@@ -119,7 +119,7 @@ impl ApplyContext<'_> {
                 return Err(not_found(format!("environment {name:?} of project {project:?}")));
             }
             (None, true) => {
-                self.state.projects.remove(&project_id);
+                self.delete_project(project_id);
                 self.prune_repositories();
                 return done();
             }
@@ -180,7 +180,7 @@ impl ApplyContext<'_> {
         state.events.retain(|_, e| e.environment != Some(id));
         Arc::make_mut(&mut state.domains).retain(|_, owner| *owner != id);
         if with_project && state.environments_of(project).next().is_none() {
-            state.projects.remove(&project);
+            self.delete_project(project);
         }
         self.end_task(id, Some(TaskFailure::Cancelled));
         self.forget_database_environment(project, id);

@@ -28,7 +28,7 @@ fn new_channel(name: &str) -> NewChannel {
     }
 }
 
-fn filtered_channel(name: &str, projects: &[&str], topics: &[Topic]) -> NewChannel {
+pub(super) fn filtered_channel(name: &str, projects: &[&str], topics: &[Topic]) -> NewChannel {
     NewChannel {
         projects: projects.iter().map(|p| (*p).to_owned()).collect(),
         topics: topics.iter().copied().collect(),

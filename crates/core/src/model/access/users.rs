@@ -26,7 +26,7 @@ pub const SESSION_COOKIE: &str = "__Host-temps";
 pub enum Grant {
     /// One role for the whole cluster.
     Global(Role),
-    /// Roles for individual projects, by project name. A project stays listed after its removal.
+    /// Roles for individual projects, by project name. Empty once all of those projects have been removed.
     Projects(BTreeMap<String, Role>),
 }
 
@@ -80,6 +80,7 @@ impl fmt::Display for Grant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Global(role) => f.write_str(role.as_str()),
+            Self::Projects(projects) if projects.is_empty() => f.write_str(crate::access::NO_ROLE),
             Self::Projects(projects) => {
                 for (i, (project, role)) in projects.iter().enumerate() {
                     let separator = if i == 0 { "" } else { ", " };
