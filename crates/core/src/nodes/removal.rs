@@ -66,6 +66,15 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
             view.database.name
         ));
     }
+    let is_stored_here = |removed: &&crate::model::RemovedDatabase| {
+        removed.volume(state).is_some_and(|volume| volume.node == id && !volume.is_missing)
+    };
+    if let Some(removed) = databases::removed::all(state).find(is_stored_here) {
+        let reference = removed.reference();
+        return conflict_error(format!(
+            "{name} has the backups of the removed database {reference}. Restore it first, give it up with `temps databases rm {reference}`, or use --force"
+        ));
+    }
     let volume_envs: Vec<_> = state
         .environments
         .values()
