@@ -95,6 +95,7 @@ impl Cluster {
 #[test]
 fn channels_receive_only_subscribed_notifications() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["shop", "blog"]);
     for channel in [
         new_channel("everything"),
         filtered_channel("bad news", &[], &[Topic::RolledBack, Topic::NodeLost]),
@@ -246,6 +247,7 @@ fn new_notification_shortens_backoff_of_failing_channel() {
 #[test]
 fn test_notification_is_sent_immediately_to_one_channel_without_retry() {
     let mut cluster = Cluster::new();
+    cluster.create_projects(&["blog"]);
     cluster.write_ok(Command::AddChannel(filtered_channel("a", &["blog"], &[Topic::Failed])));
     cluster.write_ok(Command::AddChannel(new_channel("b")));
     let send_test = |cluster: &mut Cluster| {
