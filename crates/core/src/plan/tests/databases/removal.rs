@@ -133,3 +133,15 @@ fn record_is_dropped_with_the_volume_of_its_backups() {
     cluster.advance(0);
     assert!(cluster.state.removed_databases.is_empty());
 }
+
+#[test]
+fn node_with_the_backups_is_removed_only_by_force() {
+    let (mut cluster, environment) = Cluster::with_removed_database();
+    let node = cluster.state.volumes[&environment].volumes[0].node;
+    cluster.mark_node_lost(node.0);
+    assert!(cluster.rejection_message(creation(Some((REFERENCE, None)))).contains("not in service"));
+    assert!(cluster.rejection_message(Command::RemoveNode { node, force: false }).contains(REFERENCE));
+    cluster.write(Command::RemoveNode { node, force: true });
+    cluster.advance(0);
+    assert!(cluster.state.removed_databases.is_empty());
+}
