@@ -236,8 +236,7 @@ pub struct OptionArgs {
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     extension: Vec<String>,
     /// Where to store backups: the name of a bucket from `temps backups`, or `cluster` for a volume in the
-    /// cluster. A new database uses the bucket chosen with `temps backups protect`, or `cluster` if there is
-    /// none
+    /// cluster. Without this flag, backups go to the first bucket that works
     #[arg(long, value_name = "NAME")]
     backups_to: Option<String>,
     /// Number of days to keep backups. A new database defaults to 14
