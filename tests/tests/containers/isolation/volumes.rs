@@ -177,10 +177,8 @@ fn adopt_from(old_binary: &Path) -> Result {
     wait::until("the volume to be adopted", TIMEOUT, || {
         cli.json(&["volumes", "show", "-p", "old-db"]).is_ok_and(|set| set["volumes"][0]["state"] == "in_use")
     })?;
-    let status = cli.run(&["status", "-p", "old-db"])?;
-    // From 0.14 on, new volumes are backed up by default.
-    let lacks_backups = paths::version_of(old_binary)? < (0, 14);
-    check_eq!(status.stdout.contains("Add the line `[backup]`"), lacks_backups, "{status:#?}");
+    let set = cli.json(&["volumes", "show", "-p", "old-db"])?;
+    check!(set["schedule"].is_string(), "the volume has no scheduled backups: {set}");
     stateful::install_restic(&cluster, 0)?;
     cli.text(&["volumes", "backup", "-p", "old-db"])?;
 
