@@ -2,6 +2,7 @@
 //! mistake may lose data, open a site or report a false success, and each can be made on purpose.
 
 mod backups;
+mod deployments;
 mod downloads;
 mod kept;
 mod names;
