@@ -4,7 +4,7 @@
 //! versions. Callers check the [`LogFormat`](crate::version::LogFormat) before they call this code.
 
 mod backoff;
-pub mod defaults;
+pub(crate) mod defaults;
 mod domains;
 mod traffic;
 mod upgrade;

@@ -45,5 +45,3 @@ pub mod version;
 pub mod volumes;
 pub mod waits;
 pub mod workload;
-
-pub use legacy::defaults as legacy_defaults;

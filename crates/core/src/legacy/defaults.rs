@@ -6,11 +6,11 @@ use crate::version::LogFormat;
 
 /// Identifies an environment by name. The environment need not exist yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Target<'a> {
-    pub project: &'a str,
-    pub environment: &'a str,
+pub(crate) struct Target<'a> {
+    pub(crate) project: &'a str,
+    pub(crate) environment: &'a str,
     /// Whether the environment would be created as a preview.
-    pub is_preview: bool,
+    pub(crate) is_preview: bool,
 }
 
 /// Returns whether a deployment in `format` gets the defaults of `pass_authorization` and `rewrite_redirects`.
@@ -51,19 +51,4 @@ pub(crate) fn mark_existing(state: &mut ClusterState, new_format: LogFormat) {
         state.projects.update_where(|_| true, |project| project.legacy_defaults = Some(mark));
         state.environments.update_where(|_| true, |environment| environment.legacy_defaults = Some(mark));
     }
-}
-
-#[must_use]
-pub fn apply_to(_: &ClusterState, _: Target<'_>) -> bool {
-    false
-}
-
-#[must_use]
-pub fn has_overload_defaults(state: &ClusterState, _: Target<'_>) -> bool {
-    state.format().has_overload_settings()
-}
-
-#[must_use]
-pub fn has_0_17_defaults(_: &ClusterState, _: Target<'_>) -> bool {
-    true
 }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use temps_core::command::Command;
 use temps_core::databases::routing::linked;
-use temps_core::legacy_defaults::{self, Target};
 use temps_core::model::{ClusterState, Environment, Maintenance, NodeId, Redacted, Role};
 use temps_core::problems::{Announcement, Owner, Problem};
 use temps_core::releasing::Scaling;
@@ -124,15 +123,9 @@ pub(crate) async fn get_defaults(
     _: Caller,
     request: GetDefaultsRequest,
 ) -> ApiResult<GetDefaultsResponse> {
-    let GetDefaultsRequest { project, environment, preview } = &request;
-    limits::check_environment(project, environment)?;
-    let state = context.read_best_effort().await.state;
-    let target = Target { project, environment, is_preview: *preview };
-    Ok(GetDefaultsResponse {
-        legacy: legacy_defaults::apply_to(&state, target),
-        overload: legacy_defaults::has_overload_defaults(&state, target),
-        omits_project_file: legacy_defaults::has_0_17_defaults(&state, target),
-    })
+    limits::check_environment(&request.project, &request.environment)?;
+    let overload = context.read_best_effort().await.state.format().has_overload_settings();
+    Ok(GetDefaultsResponse { legacy: false, overload, omits_project_file: true })
 }
 
 pub(crate) async fn scale(
