@@ -490,14 +490,3 @@ fn clock_is_monotonic_and_newer_log_formats_are_rejected() {
     assert!(matches!(receipt.outcome, Outcome::Rejected(Rejection::Invalid { .. })));
     assert!(cluster.state.project("x").is_none());
 }
-
-#[test]
-fn debug_output_redacts_variables() {
-    let mut secret_spec = spec();
-    secret_spec.variables.insert("KEY".to_owned(), Redacted("CANARY-7f3a91".to_owned()));
-    let mut cluster = Cluster::new();
-    let command = deploy('a', secret_spec);
-    assert!(!format!("{command:?}").contains("CANARY"));
-    cluster.write_ok(command);
-    assert!(!format!("{:#?}", cluster.state).contains("CANARY"));
-}

@@ -132,3 +132,14 @@ fn ca_is_rotated_in_two_steps() {
     cluster.write_ok(begin_rotation("third"));
     assert_eq!(current_and_next(&cluster), (Some("second".to_owned()), Some("third".to_owned())));
 }
+
+#[test]
+fn debug_output_redacts_variables() {
+    let mut secret_spec = spec();
+    secret_spec.variables.insert("KEY".to_owned(), Redacted("CANARY-7f3a91".to_owned()));
+    let mut cluster = Cluster::new();
+    let command = deploy('a', secret_spec);
+    assert!(!format!("{command:?}").contains("CANARY"));
+    cluster.write_ok(command);
+    assert!(!format!("{:#?}", cluster.state).contains("CANARY"));
+}

@@ -114,10 +114,10 @@ fn a_removal_that_comes_first_wins() {
 }
 
 #[test]
-fn a_grant_keeps_a_removed_project() {
+fn a_grant_keeps_a_project_that_an_older_version_removed() {
     let mut state = cluster();
     write(&mut state, LOG_FORMAT, add_user("blog")).unwrap();
-    write(&mut state, LOG_FORMAT, json!({ "lifecycle": { "remove": { "project": "blog" } } })).unwrap();
+    write(&mut state, FORMAT_0_17, json!({ "lifecycle": { "remove": { "project": "blog" } } })).unwrap();
     let update = |added: &str| json!({ "access": { "set_person": { "person": 1, "grant": { "blog": "viewer", added: "viewer" } } } });
     assert!(write(&mut state, LOG_FORMAT, update("shpo")).unwrap_err().contains(r#"did you mean "shop"?"#));
     assert_eq!(write(&mut state, LOG_FORMAT, update("shop")), Ok(()));
