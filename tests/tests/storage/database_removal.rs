@@ -26,8 +26,8 @@ fn removed_databases_are_restored_from_the_cluster_after_their_name_was_reused()
     let postgres = remove(&cluster, DATABASE)?;
     run(&cluster, &format!("create {DATABASE} --engine valkey"))?;
 
-    let stranger = cluster.cli_with_role("admin", &[DATABASE, "old"])?;
-    check_refusal(stranger.text(&["databases", "restore", &postgres, "--as", "old"]), "removed database")?;
+    let stranger = cluster.cli_with_role("admin", &[DATABASE])?;
+    check_refusal(stranger.text(&["databases", "restore", &postgres, "--as", DATABASE]), "removed database")?;
     run(&cluster, &format!("restore {postgres} --as old"))?;
     check_eq!(query(&cluster, "old", COUNT_ORDERS)?, "236", "the restored rows");
     run(&cluster, "backup old")?;
