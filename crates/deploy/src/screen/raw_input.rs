@@ -4,6 +4,8 @@ use std::io::{BufRead, Write};
 
 use crate::exit::{Code, Failure};
 
+/// What Linux makes of a Ctrl-D that was sent before the terminal switched to raw mode.
+const EARLY_CTRL_D: u8 = 0x00;
 const CTRL_C: u8 = 0x03;
 const CTRL_D: u8 = 0x04;
 const BACKSPACE: u8 = 0x08;
@@ -25,7 +27,7 @@ pub(super) enum Until {
 pub(super) fn read(input: impl BufRead, mut echo: impl Write, until: Until) -> Result<Vec<u8>, Failure> {
     let (mut text, mut line, mut previous) = (Vec::new(), Vec::new(), 0);
     for byte in input.bytes() {
-        let byte = byte?;
+        let byte = Some(byte?).filter(|byte| *byte != EARLY_CTRL_D).unwrap_or(CTRL_D);
         match byte {
             // None of these keys may become an invisible part of a secret.
             CTRL_C | CTRL_Z | CTRL_BACKSLASH => return Err(Failure::new(Code::Interrupted, "interrupted")),
@@ -72,6 +74,7 @@ mod tests {
         for (keys, until, expected) in [
             ("one\rtwo\r", Until::EndOfLine, Ok("one")),
             ("one\rtwo\r\n\nthree\n\x04unread", Until::EndOfInput, Ok("one\ntwo\n\nthree\n")),
+            ("one\n\0unread", Until::EndOfInput, Ok("one\n")),
             ("one\x04\x04unread", Until::EndOfInput, Ok("one")),
             ("aü\x7fb\r\x7fwrong\x15c wrong \x17d\r\x04", Until::EndOfInput, Ok("ab\nc d\n")),
             ("one\rtw\x03", Until::EndOfInput, Err(Code::Interrupted)),

@@ -100,8 +100,9 @@ fn show_and_confirm(console: &mut Console, key: &RecoverySecret) -> Result<(), F
             .help("write the key to a file instead:  temps cluster recovery-key --file recovery.key"));
     }
     console.screen.note(&format!("The recovery key, which is shown only once:\n\n  {}\n", key.reveal()));
-    let input = console.screen.prompt("Save the key, then type or paste it here to confirm:")?;
-    if input.parse() == Ok(key.clone()) {
+    let input =
+        console.screen.prompt_for_secret("Save the key, then type or paste it to confirm (not shown):")?;
+    if input.trim().parse() == Ok(key.clone()) {
         return Ok(());
     }
     Err(Failure::other("the entered key does not match the recovery key shown above; nothing was changed"))
