@@ -55,6 +55,7 @@ impl Day {
             notes: Vec::new(),
         };
         day.run_until(|day| day.world.are_databases_up());
+        day.world.write(Command::CreateProject { name: names().0 });
         day.set_secret(PASSWORD, "first");
         day.set_secret(API_KEY, "0");
         let first = day.deploy(spec, Behaviour::ConnectsAtStart).unwrap();
