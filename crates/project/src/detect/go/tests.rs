@@ -57,7 +57,7 @@ fn image_has_what_the_program_needs() {
                 ("web/.gitignore", "dist"),
                 ("web/package.json", r#"{"scripts":{"build":"vite build"}}"#),
             ],
-            &["(cd web && npm run build)\nRUN CGO_ENABLED=0"],
+            &["(cd web && npm run build)\nRUN eval \"$TEMPS_PUBLIC_VARIABLES\"; CGO_ENABLED=0"],
         ),
     ];
     for (files, parts) in cases {
