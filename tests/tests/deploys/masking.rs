@@ -47,7 +47,7 @@ fn secrets_are_masked_in_all_output_on_containers() -> Result {
 fn check_masking(backend: Backend) -> Result {
     let mut cluster = Cluster::start_with(backend, 1, "60s")?;
     let (cli, receiver) = (cluster.cli(), WebhookReceiver::subscribe(&cluster)?);
-    cli.text(&["projects", "create", PROJECT])?;
+    cluster.create_project(PROJECT)?;
     cli.text(&["env", "set", "REGION=eu-central", "-p", PROJECT])?;
     SECRETS.iter().try_for_each(|(name, value)| cluster.set_secret(PROJECT, "production", name, value))?;
     if backend == Backend::Docker {
@@ -82,7 +82,7 @@ fn check_masking(backend: Backend) -> Result {
     cluster.nodes[0].restart()?;
     check_logs(&cluster, &first)?;
 
-    receiver.await_notification("deploy_failed", PROJECT, DEPLOY_TIMEOUT)?;
+    receiver.await_notification("rolled_back", PROJECT, DEPLOY_TIMEOUT)?;
     let notifications = format!("{:?}", receiver.received_webhooks());
     check!(!notifications.contains("CANARY"), "{notifications}");
     let mut grep = Command::new("grep");
@@ -96,6 +96,7 @@ fn app(cluster: &Cluster, version: &str) -> Result<App> {
         .set("processes.web.instances", 1)?
         .set("processes.web.command", format!("{PRINT}; exec ./hello"))?
         .set("jobs.report.command", PRINT)?
+        .set("jobs.report.schedule", "0 0 1 1 *")?
         .set("derived_env.DB_PASSWORD", "${DATABASE_URL.password}")?
         .set("derived_env.DB_HOST", "${DATABASE_URL.host}")?
         .env("QUIET", "1")?

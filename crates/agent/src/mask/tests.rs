@@ -81,7 +81,8 @@ fn masks_what_url_and_json_libraries_make_of_a_secret() {
 fn a_partly_right_guess_is_not_confirmed() {
     let secret = "sk_live_0123456789abcdefghijklmn";
     for len in 1..secret.len() {
-        check(&mask_of(&[secret]), &secret[..len], &secret[..len]);
+        let (guess, _) = secret.split_at(len);
+        check(&mask_of(&[secret]), guess, guess);
     }
 }
 

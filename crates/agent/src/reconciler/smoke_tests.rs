@@ -16,7 +16,7 @@ use super::diff::Freshness;
 use super::facts::immediate_fact;
 use super::outbox::{Fact, FactKey};
 use super::{Event, RETRY_DELAY, Reconciler};
-use crate::logs::{MAX_LINE_BYTES, TAIL_LINES, masked_tail, to_text};
+use crate::logs::{MAX_LINE_BYTES, TAIL_LINES, to_printable, to_text};
 use crate::mask::{PendingOutput, SecretMask};
 use crate::runtime::Runtime;
 use crate::runtime::exec::{Exec, ExecTarget, Output};
@@ -132,8 +132,10 @@ async fn run(
     for mut pending in [stdout, stderr] {
         tail.extend(mask.finish(&mut pending, Bytes::from_static(b"\n")));
     }
-    let lines = tail.rsplit(|byte| *byte == b'\n').map(to_text).filter(|line| !line.trim().is_empty());
+    // Mask again, because a secret may have been interrupted by colour codes.
+    let to_line = |bytes| to_printable(mask.apply(&to_text(bytes)).as_bytes());
+    let lines = tail.rsplit(|byte| *byte == b'\n').map(to_line).filter(|line| !line.trim().is_empty());
     let mut log_tail: Vec<_> = lines.take(TAIL_LINES).collect();
     log_tail.reverse();
-    (SmokeTestResult::Failed { reason, log_tail: masked_tail(log_tail, mask) }, is_conclusive)
+    (SmokeTestResult::Failed { reason, log_tail }, is_conclusive)
 }
