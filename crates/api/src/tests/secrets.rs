@@ -18,6 +18,7 @@ const SECRET_VALUE: &str = "CANARY-7f3a91";
 #[tokio::test]
 async fn never_returns_secret_values() {
     let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
     let client = cluster.client_with_token(&cluster.admin_token);
     let target = || ("shop".to_owned(), "production".to_owned());
     let set_request = |name: &str, file| {

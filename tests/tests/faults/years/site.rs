@@ -71,6 +71,8 @@ impl Site {
         fs::write(site.path(JOB_INPUT), "orders")?;
         fs::create_dir(site.path(DESTINATION))?;
         site.push()?;
+        site.cluster.create_project("hello")?;
+        site.cluster.create_project("hello")?;
         site.connect_repository()?;
         for _ in 0..INITIAL_RELEASES {
             site.await_idle()?;
