@@ -162,7 +162,7 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
         if !volumes.is_empty() {
             console
                 .screen
-                .print("These volumes keep their data until you delete them with `temps volumes rm`:")?;
+                .print("These volumes keep their data for `temps volumes adopt`, until `temps volumes rm`:")?;
         }
         for volume in &volumes {
             console.screen.print(&escape(&describe_volume(&project, volume)))?;
