@@ -18,7 +18,7 @@ fn finds_start_command() {
         (
             "flask",
             &[FLASK, ("Procfile", "web: sh -c 'x && flask run'")],
-            "x && gunicorn --bind 0.0.0.0:$PORT app:app",
+            "x && gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30 app:app",
         ),
         (
             "streamlit",
@@ -31,18 +31,22 @@ fn finds_start_command() {
         (
             "django",
             &[MANAGE, WSGI, whitenoise, ("Procfile", "web: A=b python manage.py runserver")],
-            "A=b gunicorn --bind 0.0.0.0:$PORT shop.wsgi:application",
+            "A=b gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30 shop.wsgi:application",
         ),
         (
             "fastapi",
             &[("src/main.py", "app = FastAPI()")],
             "python -m uvicorn --host 0.0.0.0 --port $PORT --app-dir src main:app",
         ),
-        ("django", &[MANAGE, WSGI, whitenoise], "gunicorn --bind 0.0.0.0:$PORT shop.wsgi:application"),
+        (
+            "django",
+            &[MANAGE, WSGI, whitenoise],
+            "gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30 shop.wsgi:application",
+        ),
         ("django", &[("a/manage.py", ""), ("a/b/wsgi.py", "")], "--pythonpath a temps_django:application"),
         ("django\nuvicorn", &[MANAGE, WSGI, ("shop/asgi.py", ""), whitenoise], "$PORT shop.asgi:application"),
         ("fastapi", &[("app/main.py", "api: FastAPI = FastAPI()")], "--port $PORT app.main:api"),
-        ("-r base.txt\nflask", &[("app/__init__.py", FACTORY)], "$PORT 'app:create_app()'"),
+        ("-r base.txt\nflask", &[("app/__init__.py", FACTORY)], " 30 'app:create_app()'"),
         ("flask", &[("src/a/__init__.py", FACTORY)], "--pythonpath src 'a:create_app()'"),
         ("flask", &[("a/__init__.py", FACTORY), ("blog.py", "app = create_app()")], " blog:app"),
         ("-r r/a.txt", &[("r/a.txt", "-r ../b.txt"), ("b.txt", "Flask\n-r b.txt"), FLASK], " app:app"),
@@ -51,7 +55,7 @@ fn finds_start_command() {
         (
             "flask",
             &[FLASK, ("Procfile", "web: x && flask run")],
-            "x && gunicorn --bind 0.0.0.0:$PORT app:app",
+            "x && gunicorn --bind 0.0.0.0:$PORT --threads 8 --keep-alive 30 app:app",
         ),
         ("streamlit", &[("a.py", "import streamlit as st")], "--server.headless true"),
         ("mkdocs", &[("mkdocs.yml", "")], "nginx serves site"),
