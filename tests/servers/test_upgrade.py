@@ -96,6 +96,30 @@ class Upgrade(unittest.TestCase):
             for path in ["count", "count-in-valkey"]:
                 self.assertEqual(int(world.run(f"curl -fsS http://shop.apps.example.com/orders/{path}").stdout), statuses["201"])
 
+    def test_upgrade_turns_the_firewall_on_but_closes_no_port_in_use(self) -> None:
+        with World("a") as world:
+            a = world.servers["a"]
+            repack(world, "exits", f"sed -i 's/temps server$/& --unknown/' {UNIT}")
+            world.run(f"temps cluster create root@a --domain apps.example.com --from {released_packages('0.15.0')}")
+            world.run("temps deploy hello hello -y")
+            # The application's container holds a connection to sshd.
+            pid = "$(docker inspect --format '{{.State.Pid}}' $(docker ps --quiet --filter label=dev.temps.process=web | head -n 1))"
+            a.run(f"systemd-run --unit client nsenter --target {pid} --net bash -c 'exec 3<>/dev/tcp/{a.private_ip}/22; sleep infinity'")
+            dry_run = "temps nodes upgrade --dry-run --json"
+            wait_until("the refusal", lambda: "connected to port 22 " in str(world.run(dry_run, check=False)), 60)
+            a.run("echo ALLOW_PORTS=20-25 >/etc/temps/firewall.conf")
+            changes = {"firewall": ["a"], "overload": ["hello (production)"], "images": ["hello (production)"]}
+            self.assertEqual(json.loads(world.run(dry_run).stdout)["changes"], changes)
+
+            with self.visitors(world, "http://hello.apps.example.com/", "a"):
+                self.assertEqual(world.run("temps nodes upgrade -y --from exits", check=False).returncode, 3)
+                a.run("! nft list table inet temps")
+                listing = world.run("temps nodes upgrade -y").stderr
+                print(listing)
+                self.assertIn("a firewall keeps the containers", listing)
+                a.run("nft list table inet temps | grep 20-25")
+            a.run("systemctl disable --now temps-firewall && dpkg -i /var/cache/temps/new.deb && ! nft list table inet temps")
+
     def test_one_machine_behind_a_jump_host(self) -> None:
         with World("a", "gate") as world:
             a, old = world.servers["a"], current_version(world)
