@@ -97,7 +97,7 @@ mod tests {
     }
 
     fn first_part() -> String {
-        format!("{:.>MAX_LINE_BYTES$}", &SECRET[..10])
+        format!("{:.>MAX_LINE_BYTES$}", "0123456789")
     }
 
     #[tokio::test]
