@@ -116,10 +116,13 @@ impl SecretMask {
 
     /// Removes the first `len` pending bytes, and returns them masked.
     fn take(&self, pending: &mut PendingOutput, len: usize) -> Vec<u8> {
+        if len == 0 {
+            return Vec::new();
+        }
         let mut output = Vec::with_capacity(len);
         let bytes = pending.bytes.as_slice();
         let mut done = pending.masked_len;
-        if len > 0 && std::mem::take(&mut pending.lacks_start) {
+        if std::mem::take(&mut pending.lacks_start) {
             done = self.len_of_cut_secret(bytes);
             output.extend_from_slice(if done > 0 { REPLACEMENT } else { b"" });
         }

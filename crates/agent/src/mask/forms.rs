@@ -53,8 +53,10 @@ pub(super) fn context_len(form: &[u8]) -> usize {
     usize::from(matches!(form, [b':', password @ .., b'@'] if password.len() < MIN_SECRET_BYTES))
 }
 
+/// Whether `text` contains a URL, or an escaped form of one.
 pub(super) fn has_url(text: &[u8]) -> bool {
-    text.windows(3).any(|bytes| bytes == b"://")
+    let text = String::from_utf8_lossy(text);
+    ["://", "%3A//", "%3A%2F%2F", ":\\/\\/"].iter().any(|separator| text.contains(separator))
 }
 
 /// Returns the passwords of the URLs in `text`, both as they are written and decoded.

@@ -60,7 +60,7 @@ fn typed_secret_is_not_echoed(operator: &Operator<'_>) -> Result {
         return Ok(());
     }
     let (cluster, project, cli) = (operator.cluster, &*operator.project, operator.cluster.cli());
-    let type_into = |command: &[&str], keys: &str, code: i32| {
+    let type_into = |command: &[&str], keys: &str, code: i32| -> Result {
         let output = Terminal::start(&cli.command(command))?.answer(PROMPT, keys)?;
         let is_shown = output.screen.contains("CANARY") || output.screen.contains(&cli.token);
         check!(!is_shown && output.is_restored && output.code == Some(code), "{output:#?}");
