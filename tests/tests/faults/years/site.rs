@@ -72,7 +72,6 @@ impl Site {
         fs::create_dir(site.path(DESTINATION))?;
         site.push()?;
         site.cluster.create_project("hello")?;
-        site.cluster.create_project("hello")?;
         site.connect_repository()?;
         for _ in 0..INITIAL_RELEASES {
             site.await_idle()?;
