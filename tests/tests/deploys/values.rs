@@ -93,6 +93,7 @@ fn values_arrive_byte_for_byte_on_containers() -> Result {
             paths(&secrets)
         ));
         fs::copy("/bin/busybox", Path::new(&cluster.write_app(&app)?).join("busybox"))?;
+        cluster.create_project("hello")?;
         for (name, value) in &files {
             pipe(cluster, &["secrets", "set", name, "--as-file", "--allow-empty"], value)?;
         }
@@ -160,6 +161,7 @@ fn submit(chrome: &Chrome, form: &str, fields: &Value) -> Result {
 /// Sets values in every way, deploys `app` and a preview of it, and checks what they read. Returns the values of
 /// production.
 fn deploy_values(cluster: &Cluster, mut app: App) -> Result<Values> {
+    cluster.create_project("hello")?;
     let mut expected = set_with_cli(cluster)?;
     expected.extend(set_at_terminal(cluster)?);
     expected.extend(set_with_api(cluster, "production")?);
