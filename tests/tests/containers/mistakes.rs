@@ -10,6 +10,7 @@ mod operator;
 mod removals;
 mod secrets;
 mod site;
+mod targets;
 mod updates;
 mod visitor;
 

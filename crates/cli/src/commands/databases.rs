@@ -75,7 +75,8 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             let options = options.resolve(console).await?;
             update(console, database, options, wait, consent).await
         }
-        DatabasesCommand::Link { database, link: args } => {
+        DatabasesCommand::Link { database, link: mut args } => {
+            args.project = console.selected_project(args.project.as_deref())?.map(|project| project.value);
             let link = to_link(console, &args)
                 .await?
                 .ok_or_else(|| Failure::usage("name the application with --for PROJECT"))?;

@@ -21,7 +21,7 @@ use temps_wire::states::VolumeState;
 use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::{ConfirmArgs, Filter, Target};
+use crate::settings::{ConfirmArgs, Filter, Owner, Target};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum VolumesCommand {
@@ -69,6 +69,8 @@ pub enum VolumesCommand {
         /// The volume IDs from `temps volumes list`, such as v3
         #[arg(value_name = "ID", required = true, value_parser = parse_id)]
         volumes: Vec<u64>,
+        #[command(flatten)]
+        owner: Owner,
         #[command(flatten)]
         consent: ConfirmArgs,
     },
@@ -159,7 +161,7 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
                 })?;
             }
         }
-        VolumesCommand::Rm { volumes, consent } => remove(console, &volumes, consent).await?,
+        VolumesCommand::Rm { volumes, owner, consent } => remove(console, &volumes, &owner, consent).await?,
         VolumesCommand::Key { id } => key::show(console, id).await?,
         VolumesCommand::RotateKey(args) => return key::rotate(console, args).await,
     }
@@ -218,13 +220,19 @@ async fn restore(
     task::follow(console, &set, started.task, args.detach).await
 }
 
-async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Result<(), Failure> {
+async fn remove(
+    console: &mut Console,
+    ids: &[u64],
+    owner: &Owner,
+    consent: ConfirmArgs,
+) -> Result<(), Failure> {
     let client = console.client()?;
     let ListVolumesResponse { environments: sets, kept } = fetch_with_kept(&client, "", "").await?;
     let mut requests = Vec::new();
     let mut descriptions = Vec::new();
     for id in ids.iter().collect::<BTreeSet<_>>() {
         if let Some(kept) = kept.iter().find(|kept| kept.id == *id) {
+            console.check_owner(&format!("v{id}"), (&kept.project, &kept.environment), owner)?;
             requests.push(RemoveVolumeRequest { project: kept.project.clone(), volume: *id });
             descriptions.push(kept::describe(kept));
             continue;
@@ -234,6 +242,7 @@ async fn remove(console: &mut Console, ids: &[u64], consent: ConfirmArgs) -> Res
         let (set, volume) = found.ok_or_else(|| {
             Failure::other(format!("there is no volume v{id}")).help("see  temps volumes list")
         })?;
+        console.check_owner(&format!("v{id}"), (&set.project, &set.environment), owner)?;
         if volume.state() == Some(VolumeState::InUse) {
             let message = format!("{} uses v{id}; nothing was removed", view::subject(set));
             return Err(

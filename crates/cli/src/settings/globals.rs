@@ -72,7 +72,7 @@ pub struct ProjectFilter {
 
 /// Flags of a command whose argument, such as a deployment's number, already implies the target.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct Owner {
+pub struct Owner {
     /// Refuse unless it belongs to this project; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) project: Option<String>,

@@ -50,6 +50,8 @@ pub enum DatabasesCommand {
         database: String,
     },
     /// Allow an application to connect to a database, and give the application the URL as a secret
+    #[command(mut_args = |argument: clap::Arg| argument.requires(None))]
+    #[command(after_help = "Without --for, it links the project of TEMPS_PROJECT or ./temps.toml.")]
     Link {
         /// The database's name
         database: String,
