@@ -137,7 +137,7 @@ impl World {
                 self.start_database();
                 self.store(StoreWrite::Report(Box::new(PartReport {
                     protocol: databases::PROTOCOL,
-                    revision: 1,
+                    revision: temps_core::model::DatabaseEngine::Postgres.program_revision(),
                     invalid_indexes: Some("has the invalid index public.users_email".into()),
                     ..PartReport::default()
                 })));
