@@ -115,7 +115,8 @@ fn await_volume_in_use(operator: &Operator<'_>) -> Result<String> {
 fn store(operator: &Operator<'_>, content: &str) -> Result {
     let host = format!("{}.localhost", operator.project);
     let mut client = HttpClient::connect(operator.cluster.edges()[0].address, &host)?;
-    check_eq!(client.send(Method::POST, "/file", &[], content)?.status, 200, "the status of a write");
+    let response = client.send(Method::POST, "/file", &[], &format!("{content}\n"))?;
+    check_eq!(response.status, 200, "the status of a write");
     Ok(())
 }
 
