@@ -56,7 +56,8 @@ fn containers_of_a_drill_serve_but_reach_no_other_machine() -> Result {
     let mail_service = TcpListener::bind((cluster.host_ip(), 0))?;
     let address = mail_service.local_addr()?;
     let (ip, port) = (address.ip(), address.port());
-    let probe = format!("/busybox nc -w 5 {ip} {port} -e /busybox true && echo reached || echo confined");
+    let probe =
+        format!("/busybox nc -w 5 {ip} {port} -e /busybox true 2>&- && echo reached || echo confined");
     let check_probes = |cluster: &Cluster, expected: &str| -> Result {
         for command in ["exec", "run"] {
             let output =
