@@ -71,6 +71,7 @@ fn build_step_of_every_language_gets_the_public_variables_unchanged() {
     {
         let settings =
             format!("[build]\nbuilder = {builder:?}\ncommand = \"printenv VITE_URL || npm run build\"");
+        let settings = settings + if builder == "go" { "\noutput = \"shop\"" } else { "" };
         let files = [backend, &[VITE, ("temps.toml", &settings)]].concat();
         assert!(origin_of(&files).reads_public_variables, "{backend:?}");
         let step = find_run_command(&generate_dockerfile(&files), "printenv VITE_URL");
