@@ -1,0 +1,62 @@
+//! Tests for the requests that a preview may not make.
+
+use super::EngineRequest::{Download, Frontend, LocalImage};
+use super::check;
+
+const URL: &str = "http://example.com/a";
+
+#[test]
+fn finds_downloads_however_they_are_written() {
+    for (text, source) in [
+        ("ADD http://example.com/a /a", URL),
+        ("add\t--chown=1:1 --link b http://example.com/a /a/", URL),
+        (r#"ADD ["b","http://example.com/a","/a/"]"#, URL),
+        (r#"ADD ["http\u003a//example.com/a", "/a"]"#, r"http\u003a//example.com/a"),
+        ("ADD git@example.com:shop.git#main /a", "git@example.com:shop.git#main"),
+        ("ADD --keep-git-dir=true ssh://example.com/shop.git /a", "ssh://example.com/shop.git"),
+        ("ARG URL\nADD $URL /a", "$URL"),
+        ("ADD ${SCHEME:-http}://example.com/a /a", "${SCHEME:-http}://example.com/a"),
+        ("ONBUILD ADD http://example.com/a /a", URL),
+        ("AD\\\n# A comment\n\nD ht\\ \r\ntp://example.com/a /a", URL),
+        ("\u{feff}# escape=`\nRUN echo \\\nADD `\n  http://example.com/a /a", URL),
+        ("RUN <<EOF\necho \\\nEOF\nADD http://example.com/a /a", URL),
+        ("ADD <<EOF http://example.com/a /a/\ntext\nEOF", URL),
+    ] {
+        assert_eq!(check(text, &[].into()), Err(Download(source.to_owned())), "{text}");
+    }
+}
+
+#[test]
+fn finds_other_frontends() {
+    for text in [
+        "# syntax=example.com/own\nFROM a",
+        "\u{feff}#!/bin/build\n# check=skip=all\n #  SYNTAX = example.com/own \nFROM a",
+        "// syntax=example.com/own",
+    ] {
+        assert_eq!(check(text, &[].into()), Err(Frontend("example.com/own".to_owned())), "{text}");
+    }
+    assert!(matches!(check(r#"{"syntax": "example.com/own"}"#, &[].into()), Err(Frontend(_))));
+    let arguments = [("BUILDKIT_SYNTAX".to_owned(), "docker/dockerfile-own".to_owned())].into();
+    assert_eq!(check("FROM a", &arguments), Err(Frontend("docker/dockerfile-own".to_owned())));
+}
+
+#[test]
+fn finds_images_on_the_machine() {
+    for (text, image) in [
+        ("FROM --platform=linux/amd64 localhost:5000/a AS b", "localhost:5000/a"),
+        ("COPY --from=127.0.0.1/a:1 / /", "127.0.0.1/a:1"),
+        ("RUN --mount=type=bind,from=[::1]:5000/a,target=/a true", "[::1]:5000/a"),
+    ] {
+        assert_eq!(check(text, &[].into()), Err(LocalImage(image.to_owned())), "{text}");
+    }
+}
+
+#[test]
+fn accepts_local_files_and_downloads_by_steps() {
+    let text = "# syntax=docker/dockerfile:1.7-labs\nFROM registry.example.com:5000/a\n\
+                ADD --chown=app:app . $HOME\nADD target/${NAME}.jar ${HOME}/app.jar\nADD [\"a b\", \"/c\"]\n\
+                # ADD http://example.com/a /a\nCOPY $FILE /a\nRUN curl -O http://example.com/a\n\
+                RUN apk \\\n  add --repository http://example.com/edge $PACKAGES curl\n\
+                COPY <<EOF /a\n# syntax=own\nEOF\n";
+    assert_eq!(check(text, &[].into()), Ok(()));
+}
