@@ -1,9 +1,9 @@
 //! Sets the forwarding headers that give applications the client's address and the original scheme, host and
 //! port.
 //!
-//! Each header is sent as a single line. Values supplied by a client are dropped. A trusted proxy supplies only
+//! Each header is sent as a single line. Values supplied by a client are dropped. A trusted proxy supplies
 //! the scheme and the client's address, which is the last one in `X-Forwarded-For` that is not a trusted proxy.
-//! Proxies pass the other headers on from their visitors, so the host and the port always come from `Host`.
+//! Proxies pass `X-Forwarded-Host` and `-Port` on from their visitors, so both always come from `Host`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,6 +21,10 @@ pub(crate) const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 /// Headers in which other proxies pass the client's address. Some frameworks read them.
 const ADDRESS_HEADERS: [&str; 5] =
     ["client-ip", "x-client-ip", "true-client-ip", "x-cluster-client-ip", "cf-connecting-ip"];
+/// The `X-Forwarded-` headers of proxies that log visitors in. No framework reads them unless it is told to, and
+/// such a proxy overwrites them.
+const LOGIN_HEADERS: [&str; 6] =
+    ["user", "email", "groups", "preferred-username", "access-token", "client-cert"];
 
 /// Returns whether applications assume that this header was set by a proxy. The request ID header counts as
 /// one.
@@ -30,9 +34,12 @@ pub(crate) fn is_forwarding_header(name: &str) -> bool {
         || ADDRESS_HEADERS.contains(&name)
 }
 
-/// Returns whether a trusted proxy's forwarding header is left for [`insert_forwarding_headers`] to rewrite.
+/// Returns whether a trusted proxy's forwarding header is passed on, or left for [`insert_forwarding_headers`] to
+/// rewrite.
 pub(crate) fn is_accepted_from_proxy(name: &str) -> bool {
-    matches!(name, "x-forwarded-for" | "x-forwarded-proto") || ADDRESS_HEADERS.contains(&name)
+    matches!(name, "x-forwarded-for" | "x-forwarded-proto" | "x-request-id")
+        || ADDRESS_HEADERS.contains(&name)
+        || name.strip_prefix("x-forwarded-").is_some_and(|name| LOGIN_HEADERS.contains(&name))
 }
 
 /// The values of a request's `X-Forwarded-*` headers.
@@ -256,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn takes_only_the_address_and_the_scheme_from_trusted_proxy() {
+    fn takes_the_address_and_the_scheme_but_not_the_host_from_trusted_proxy() {
         let expected = [
             "accept: */*",
             "client-ip: 198.51.100.7",
@@ -264,6 +271,7 @@ mod tests {
             "x-forwarded-host: a.test",
             "x-forwarded-port: 443",
             "x-forwarded-proto: https",
+            "x-forwarded-user: ada",
             "x-real-ip: 198.51.100.7",
         ];
         assert_eq!(upstream_headers("::ffff:10.0.0.1", "a.test", SENT_HEADERS), expected);

@@ -61,8 +61,10 @@ async fn logs_request_details_and_serving_instance() {
     let app = App::start("app").await;
     front_edge.apply_table(1, table(vec![choice(7, 2, 1)], vec![], &[&back_edge])).await;
     back_edge.apply_table(1, table(vec![choice(7, 2, 1)], vec![target(5, 7, &app)], &[&front_edge])).await;
-    let head = "Host: A.test:80\r\nX-Forwarded-For: 192.0.2.7\r\nContent-Length: 6\r\n";
-    for (edge, path, client) in [(&front_edge, &front_log, "192.0.2.7"), (&back_edge, &back_log, "127.0.0.2")]
+    let head =
+        "Host: A.test:80\r\nX-Forwarded-For: 192.0.2.7\r\nX-Request-Id: {\"1\"}\r\nContent-Length: 6\r\n";
+    for (edge, path, client, id) in
+        [(&front_edge, &front_log, "192.0.2.7", Some("{\"1\"}")), (&back_edge, &back_log, "127.0.0.2", None)]
     {
         let mut balancer = Client::connect_from("127.0.0.2", edge.http).await;
         let mut request =
@@ -73,6 +75,7 @@ async fn logs_request_details_and_serving_instance() {
         assert_eq!(response.text(), "6");
         let mut entry = wait_for_entry(path, 1).await;
         assert_eq!(entry["request_id"], response.header("x-request-id").unwrap());
+        assert!(id.is_none_or(|id| entry["request_id"] == id));
         let time = entry["time"].as_str().unwrap();
         assert!(time.len() == 24 && time.ends_with('Z') && time.as_bytes()[19] == b'.', "{time}");
         let (first_byte, duration) =

@@ -7,7 +7,7 @@ const SPOOFED_HEADERS: &str = "X-Forwarded-For: 10.0.0.1\r\nX-Forwarded-For: 10.
     X-Forwarded-Proto: https\r\nX-Forwarded-Host: evil.test\r\nX-Forwarded-Port: 1\r\nX-Forwarded-Prefix: /p\r\n\
     X-Real-IP: 10.0.0.4\r\nForwarded: for=1.1.1.1\r\nX_Forwarded_For: 9.9.9.9\r\nX-Forwarded_For: 9.9.9.8\r\n\
     Connection: X-Forwarded-For, X-Forwarded-Port, X-Real-IP, X-Secret\r\nX-Secret: 1\r\nAccept: */*\r\n\
-    True-Client-IP: 1.1.1.1\r\nX-Request-Id: evil\r\nX-Forwarded-User: evil\r\n\
+    True-Client-IP: 1.1.1.1\r\nX-Forwarded-Ssl: evil\r\n\
     Temps-Environment: 7\r\nTemps-Release: 7\r\nTemps-Host: evil.test\r\n";
 
 async fn send_spoofed_headers(mut client: Client, app: &App, protocol: &str) -> RequestHead {
@@ -46,7 +46,7 @@ fn assert_spoofed_headers_replaced(head: &RequestHead, peer: &str) {
     }
 }
 
-/// Asserts that the trusted proxy at 127.0.0.2 has supplied the address and the scheme, and nothing else.
+/// Asserts that the trusted proxy at 127.0.0.2 has supplied the address and the scheme, but not the host.
 fn assert_proxy_headers_honoured(head: &RequestHead) {
     assert_headers(
         head,

@@ -33,8 +33,13 @@ async fn client_and_application_get_same_id_on_any_node() {
             seen_ids.push(id);
         }
         let mut proxy = Client::connect_from("127.0.0.2", edge.http).await;
-        let id = get_request_id(&mut proxy, "X-Request-Id: from-a-visitor\r\n").await.unwrap();
-        assert_eq!((id.len(), ids_at_app()), (36, vec![id]));
+        let id_headers = "X-Request-Id: {\"given\"}\r\nConnection: X-Request-Id\r\n";
+        assert_eq!(get_request_id(&mut proxy, id_headers).await.as_deref(), Some("{\"given\"}"));
+        assert_eq!(ids_at_app(), ["{\"given\"}"]);
+        for invalid_headers in ["X-Request-Id: a b\r\n", "X-Request-Id: 1\r\nX-Request-Id: 2\r\n"] {
+            let id = get_request_id(&mut proxy, invalid_headers).await.unwrap();
+            assert_eq!((id.len(), ids_at_app()), (36, vec![id]));
+        }
     }
 }
 

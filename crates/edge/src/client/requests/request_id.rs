@@ -1,13 +1,14 @@
 //! Request IDs, and the context that ties a request to its access log record.
 //!
-//! The ID is a time-ordered UUIDv7. The application, the client and the log all get the same ID.
+//! The ID is a time-ordered UUIDv7, unless a trusted proxy supplied one. The application, the client and the
+//! log all get the same ID.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
-use http::header::{HeaderName, HeaderValue};
+use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Request, Response};
 
 use crate::client::connections::{ActiveRequest, Client};
@@ -17,6 +18,9 @@ use crate::client::responses::local_reply::{LocalReply, to_response};
 use crate::worker::Worker;
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// Maximum length of an ID supplied by a proxy.
+const MAX_ID_BYTES: usize = 128;
 
 /// The two hexadecimal digits of each byte.
 const HEX_PAIRS: [[u8; 2]; 256] = {
@@ -38,7 +42,8 @@ pub(crate) struct RequestContext {
 
 impl RequestContext {
     pub(crate) fn new<B>(worker: &Worker, client: &Client, request: &Request<B>) -> Self {
-        let id = worker.request_ids.next();
+        let proxy_id = client.trusted_proxies.as_ref().and_then(|_| incoming_request_id(request.headers()));
+        let id = proxy_id.unwrap_or_else(|| worker.request_ids.next());
         let record = worker.shared.log.as_ref().map(|log| LogRecord::begin(log, client, &id, request));
         Self { id, record }
     }
@@ -63,6 +68,15 @@ impl RequestContext {
         record.on_response(response.status());
         response.map(|body| body.with_record(record))
     }
+}
+
+/// Returns the request ID that a proxy supplied, if it is valid.
+fn incoming_request_id(headers: &HeaderMap) -> Option<HeaderValue> {
+    let mut ids = headers.get_all(REQUEST_ID).iter();
+    let id = ids.next().filter(|_| ids.next().is_none())?;
+    let bytes = id.as_bytes();
+    let is_valid = (1..=MAX_ID_BYTES).contains(&bytes.len()) && bytes.iter().all(u8::is_ascii_graphic);
+    is_valid.then(|| id.clone())
 }
 
 /// Generates a worker's request IDs. The IDs share one buffer, to reduce allocations.
@@ -102,9 +116,9 @@ fn uuid_v7(ms: u128, random: u128) -> [u8; 36] {
 
 #[cfg(test)]
 mod tests {
-    use http::header::HeaderValue;
+    use http::header::{HeaderMap, HeaderValue};
 
-    use super::{IdGenerator, uuid_v7};
+    use super::{IdGenerator, REQUEST_ID, incoming_request_id, uuid_v7};
 
     #[test]
     fn ids_are_time_ordered_and_unique() {
@@ -120,5 +134,24 @@ mod tests {
         generated_ids.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
         generated_ids.dedup();
         assert_eq!(generated_ids.len(), 1000);
+    }
+
+    #[test]
+    fn accepts_only_one_short_printable_id_from_proxy() {
+        let check = |ids: &[&str], is_valid: bool| {
+            let headers: HeaderMap =
+                ids.iter().map(|id| (REQUEST_ID, HeaderValue::from_bytes(id.as_bytes()).unwrap())).collect();
+            assert_eq!(incoming_request_id(&headers).is_some(), is_valid, "{ids:?}");
+        };
+        check(&["7"], true);
+        check(&["a!~/=,\"{"], true);
+        check(&[&"x".repeat(128)], true);
+        check(&[], false);
+        check(&[""], false);
+        check(&["a b"], false);
+        check(&["a\tb"], false);
+        check(&["caf\u{e9}"], false);
+        check(&["1", "1"], false);
+        check(&[&"x".repeat(129)], false);
     }
 }
