@@ -160,9 +160,9 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
     } else {
         console.screen.print(&format!("Removed {subject}."))?;
         if !volumes.is_empty() {
-            console
-                .screen
-                .print("These volumes keep their data for `temps volumes adopt`, until `temps volumes rm`:")?;
+            console.screen.print(
+                "These volumes keep their data for `temps volumes adopt`, until `temps volumes rm`:",
+            )?;
         }
         for volume in &volumes {
             console.screen.print(&escape(&describe_volume(&project, volume)))?;
