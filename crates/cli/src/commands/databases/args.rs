@@ -50,7 +50,7 @@ pub enum DatabasesCommand {
         database: String,
     },
     /// Allow an application to connect to a database, and give the application the URL as a secret
-    #[command(mut_args = |argument: clap::Arg| argument.requires(None))]
+    #[command(mut_args = |argument: clap::Arg| argument.requires(clap::builder::Resettable::Reset))]
     #[command(after_help = "Without --for, it links the project of TEMPS_PROJECT or ./temps.toml.")]
     Link {
         /// The database's name
