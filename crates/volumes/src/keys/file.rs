@@ -15,10 +15,11 @@ use tokio::sync::Semaphore;
 /// The scrypt parameters for key files that Temps writes. The cost is low, because Temps's passwords have 256
 /// random bits and need no stretching.
 const COST: Cost = Cost { n: 128, r: 8, p: 1 };
-/// Limits on the scrypt cost of a key file that Temps reads: its memory use and its number of passes (`p`).
-/// restic's own key files use at most 60 MiB, and as many passes as it can compute in half a second.
+/// Limits on the scrypt cost of a key file that Temps reads: its memory use, and that times its passes (`p`).
+/// restic's own key files use at most 60 MiB, and as many passes as it can compute in half a second. On a busy
+/// machine, it may choose little memory and many passes.
 const MAX_MEMORY_BYTES: u128 = 64 << 20;
-const MAX_PASSES: u32 = 64;
+const MAX_WORK_BYTES: u128 = 64 * MAX_MEMORY_BYTES;
 
 /// The key that encrypts all data in one repository.
 #[derive(PartialEq, Eq)]
@@ -104,7 +105,10 @@ impl KeyFile {
 impl PasswordKeys {
     fn derive(password: &str, salt: &[u8], Cost { n, r, p }: Cost) -> Option<Self> {
         let memory_bytes = 128 * u128::from(r) * (u128::from(n) + u128::from(p));
-        if !n.is_power_of_two() || memory_bytes > MAX_MEMORY_BYTES || p > MAX_PASSES {
+        if !n.is_power_of_two()
+            || memory_bytes > MAX_MEMORY_BYTES
+            || memory_bytes * u128::from(p) > MAX_WORK_BYTES
+        {
             return None;
         }
         let mut keys = [0; 64];
@@ -131,7 +135,12 @@ impl PasswordKeys {
 
 #[cfg(test)]
 mod tests {
-    use super::{KeyFile, MasterKey};
+    use super::{Cost, KeyFile, MasterKey, PasswordKeys};
+
+    #[test]
+    fn accepts_many_passes_over_little_memory() {
+        assert!(PasswordKeys::derive("right", b"salt", Cost { n: 16, r: 8, p: 300 }).is_some());
+    }
 
     #[test]
     fn opens_only_intact_files_of_bounded_cost_with_their_password() {
