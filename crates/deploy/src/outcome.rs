@@ -98,6 +98,7 @@ async fn report_outcome(
         }
         EventOutput::Text | EventOutput::Progress => {
             let report = summary::render(detail, failure::fetch(client, detail).await.as_ref());
+            let report = screen.complete_suggestions(&report);
             let (headline, details) = report.split_at(report.find('\n').unwrap_or(report.len()));
             if code == Some(Code::Success) {
                 screen.print(&format!(

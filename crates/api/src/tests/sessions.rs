@@ -22,6 +22,7 @@ fn client_ip() -> Option<IpAddr> {
 }
 
 async fn invite_user(cluster: &Cluster, name: &str, role: Role) -> (UserId, String) {
+    cluster.create_project("shop").await;
     let code = CodeSecret::random(cluster.admin_token.fingerprint());
     let new_code = NewCode { hash: code.hash(), ttl: 60_000 };
     let add_user_command =

@@ -257,6 +257,7 @@ impl Console {
             self.screen.note(&format!("Using the {name}."));
         }
         self.screen.cluster = Some(name);
+        self.screen.named_context = self.settings.globals.context.clone();
         Ok(())
     }
 

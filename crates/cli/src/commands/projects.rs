@@ -86,9 +86,8 @@ async fn create(console: &mut Console, name: String, environment: Option<String>
     } else if no_change {
         console.screen.print(&format!("{subject} already exists; nothing was changed."))?;
     } else {
-        console
-            .screen
-            .print(&format!("{subject} created. Deploy to it with  temps deploy -p {name}{flag}"))?;
+        let text = format!("{subject} created. Deploy to it with  temps deploy -p {name}{flag}");
+        console.screen.print(&console.screen.complete_suggestions(&text))?;
     }
     Ok(Code::Success)
 }

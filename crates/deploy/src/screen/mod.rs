@@ -67,6 +67,8 @@ pub struct Screen {
     pub handles_interrupts: bool,
     /// The cluster that questions are about, such as `context prod`.
     pub cluster: Option<String>,
+    /// The context that the command line names, which suggested commands must name too.
+    pub named_context: Option<String>,
 }
 
 impl Screen {
@@ -85,7 +87,7 @@ impl Screen {
         err: Box<dyn Write + Send>,
         options: OutputOptions,
     ) -> Self {
-        Self { input, out, err, options, handles_interrupts: false, cluster: None }
+        Self { input, out, err, options, handles_interrupts: false, cluster: None, named_context: None }
     }
 
     pub fn is_json(&self) -> bool {
@@ -122,8 +124,18 @@ impl Screen {
 
     /// Prints a progress line to stderr. Errors are ignored because stderr may be closed.
     pub fn note(&mut self, line: &str) {
+        let line = self.complete_suggestions(line);
         let _ = writeln!(self.err, "{line}");
         let _ = self.err.flush();
+    }
+
+    /// Adds the named context to the commands that `text` suggests, so that a pasted one reaches the same cluster.
+    #[must_use]
+    pub fn complete_suggestions(&self, text: &str) -> String {
+        let Some(name) = &self.named_context else { return text.to_owned() };
+        ["  temps ", "`temps "]
+            .iter()
+            .fold(text.to_owned(), |text, start| text.replace(start, &format!("{start}--context {name} ")))
     }
 
     pub fn write_stderr(&mut self, bytes: &[u8]) {

@@ -97,6 +97,7 @@ impl Case<'_> {
         if !self.condition.is_problem() {
             assert_shows(&page, r#"class="tag warn" href="/problems""#, !self.row.topic.is_empty());
         }
+        self.cluster.create_project("blog").await;
         let page = self.problems_page("bob", project_grant("blog", Role::Deployer)).await;
         assert_shows(&page, &card, self.concerns_everyone());
     }

@@ -55,7 +55,12 @@ pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -
         console.settings.globals.context.clone().or_else(|| console.settings.env_vars.get("TEMPS_CONTEXT"));
     let context_name = context_name.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned());
     keep_other_cluster(console, &context_name, &token)?;
-    console.settings.user_file.context = Some(context_name.clone());
+    let previous = console.settings.user_file.context.replace(context_name.clone());
+    if let Some(previous) = previous.filter(|previous| *previous != context_name) {
+        let note =
+            format!("Commands now use the context {context_name}. To go back:  temps context use {previous}");
+        console.screen.note(&escape(&note));
+    }
     save(console, &context_name, args.endpoints, &token)?;
     let nodes = known_nodes::refresh(console, &client, &context_name).await;
     note_version_difference(console, &nodes);

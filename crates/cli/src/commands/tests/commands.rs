@@ -1,8 +1,13 @@
+use temps_wire::proto::{Instance, InstanceStory};
+
 use super::TestUser;
 
 #[tokio::test]
 async fn run_and_exec_forward_stdin_and_exit_code() {
     let user = TestUser { stdin: "yes\n".to_owned(), ..TestUser::new().await };
+    let (id, project, environment) = ("i7".to_owned(), "shop".to_owned(), "production".to_owned());
+    let instance = Some(Instance { id, project, environment, ..Instance::default() });
+    user.cluster().instance_history = Some(InstanceStory { instance, ..InstanceStory::default() });
     for (line, expected_request) in [
         (
             "run -p shop -- ./manage.py migrate --plan",
@@ -24,6 +29,8 @@ async fn run_and_exec_forward_stdin_and_exit_code() {
         );
         assert_eq!(output.stderr, "yes\n", "{line}");
     }
+    let output = user.run("exec -p blog i7 -- true").await;
+    assert!(output.code == 6 && output.stderr.contains("i7 of shop (production)"), "{output:?}");
     let output = user.run("exec i7").await;
     assert_eq!((output.code, output.stderr.contains("temps exec i7 -- sh")), (2, true), "{output:?}");
 }

@@ -48,7 +48,7 @@ async fn warns_and_prompts_when_project_differs_from_temps_toml() {
     let output = user.run("deploy my-app ./f2").await;
     assert_eq!(output.code, 1, "{output:?}");
     assert!(
-        output.stderr.contains("f2 (its temps.toml names project f2) to my-app (production)? [y/N]"),
+        output.stderr.contains("f2 (its temps.toml names project f2) to my-app (production)? (cluster at"),
         "{output:?}"
     );
     assert_eq!(user.cluster().deploys.len(), 2);

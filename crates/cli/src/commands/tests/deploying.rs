@@ -75,7 +75,9 @@ async fn prompts_for_confirmation_on_terminal() {
     let output = user.run("deployments rollback -p my-app --to 41").await;
     assert_eq!(output.code, 1);
     assert!(
-        output.stderr.starts_with("Roll my-app (production) back to the release of deployment #41? [y/N] "),
+        output
+            .stderr
+            .starts_with("Roll my-app (production) back to the release of deployment #41? (cluster at"),
         "{output:?}"
     );
     assert!(user.cluster().mutating_calls.is_empty());
@@ -330,7 +332,11 @@ async fn pauses_resumes_and_promotes_deployment() {
     ] {
         user.cluster().no_change = no_change;
         let output = user.run(&format!("deployments {line}")).await;
-        assert_eq!((output.code, output.stdout), (0, format!("Deployment #42 {expected}.\n")), "{line}");
+        assert_eq!(
+            (output.code, output.stdout),
+            (0, format!("Deployment #42 of my-app (production) {expected}.\n")),
+            "{line}"
+        );
     }
     let promotions: Vec<_> =
         user.cluster().promotions.iter().map(|request| (request.deployment, request.all)).collect();

@@ -212,7 +212,9 @@ async fn redeploy_confirms_watches_and_can_detach() {
     let output = user.run("deployments redeploy 41").await;
     assert_eq!(output.code, 1);
     assert!(
-        output.stderr.starts_with("Deploy the source of deployment #41 to my-app (production) again? [y/N] "),
+        output
+            .stderr
+            .starts_with("Deploy the source of deployment #41 to my-app (production) again? (cluster at"),
         "{output:?}"
     );
     assert_eq!(user.cluster().redeploys.len(), 3);

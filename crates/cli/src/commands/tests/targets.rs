@@ -2,11 +2,13 @@
 //! and the file, in that order. A new command is tested without being listed here.
 
 use std::fs;
+use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 
 use super::fake_cluster::Recorder;
 use super::{Cli, CliOutput, Console, finish};
+use crate::exit::Code;
 use crate::screen::testing::screen;
 use crate::screen::{OutputOptions, TtyFlags};
 use crate::settings::{Credentials, EnvVars, Settings};
@@ -23,7 +25,32 @@ const OVER_SSH: [&str; 2] = ["nodes add", "nodes upgrade"];
 const WITH_OWN_PROJECT: [&str; 3] = ["databases create", "databases restore", "notifications add"];
 
 /// Arguments for the commands that `1` in place of each required value does not satisfy.
-const ARGUMENTS: &[(&str, &str)] = &[("env set", "KEY=value")];
+const ARGUMENTS: &[(&str, &str)] = &[
+    ("scale", "web=2"),
+    ("env set", "KEY=value"),
+    ("env rm", "KEY"),
+    ("env import", "input"),
+    ("secrets set", "KEY"),
+    ("volumes adopt", "v1"),
+    ("volumes rm", "v1"),
+    ("assets purge", "--all"),
+    ("projects set", "deploy.max_surge=2"),
+    ("projects rm", "shop"),
+    ("deployments why", "i1"),
+    ("databases create", "db --for shop"),
+    ("databases restore", "db --as copy --for shop"),
+    ("databases import", "db input"),
+    ("databases export", "db output"),
+    ("registries add", "registry.test --user ada"),
+    ("repositories connect", "https://forge.test/shop.git"),
+    ("notifications add", "--type webhook --name hook --url https://hook.test"),
+    ("backups add", "nas --to /mnt/nas"),
+    ("people set", "ada --role viewer"),
+    ("nodes reboot", "n1"),
+    ("cluster address rm", "192.0.2.1"),
+    ("cluster address add", "192.0.2.1 --virtual"),
+];
+const MAX_RUN_TIME: Duration = Duration::from_secs(30);
 
 struct Setup {
     home: tempfile::TempDir,
@@ -69,7 +96,18 @@ impl Setup {
         let (screen, stdout, stderr) = screen("value", OutputOptions { is_tty, ..OutputOptions::default() });
         let mut console =
             Console::new(Settings::load(cli.globals, variables).unwrap(), screen, directory.path().into());
-        let result = Box::pin(console.execute(cli.words, clap::Command::new("temps"))).await;
+        let command = Box::pin(console.execute(cli.words, clap::Command::new("temps")));
+        // A command that polls waits for something that these clusters never do.
+        let polling = async {
+            while !self.clusters.iter().any(Recorder::is_polled) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let result = tokio::select! {
+            result = command => result,
+            () = polling => Ok(Code::Interrupted),
+            () = tokio::time::sleep(MAX_RUN_TIME) => panic!("`{line}` hangs"),
+        };
         CliOutput {
             code: finish(&mut console.screen, result).number(),
             stdout: stdout.text(),
@@ -201,6 +239,8 @@ async fn variables_that_select_two_clusters_are_refused() {
     let output = setup.run(&mut definition, "stop", &context).await;
     assert_eq!(setup.contacted(), ["flag"]);
     assert!(output.stderr.starts_with("Using the context flag.\n"), "{output:?}");
+    let output = setup.run(&mut definition, "stop --context flag", &[]).await;
+    assert!(output.stderr.contains("with  temps --context flag start -p file-project"), "{output:?}");
     let output = setup.run(&mut definition, "stop", &[&setup.exported()[..], &context].concat()).await;
     assert!(output.code == 2 && setup.contacted().is_empty(), "{output:?}");
 }

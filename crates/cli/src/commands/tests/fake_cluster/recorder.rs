@@ -21,9 +21,6 @@ use tonic::service::Routes;
 use tonic_prost::ProstCodec;
 use tower::service_fn;
 
-/// How often a request is answered. The next time it is refused, which ends a command that polls.
-const MAX_REPETITIONS: usize = 2;
-
 pub(in crate::commands::tests) struct Recorder {
     pub(in crate::commands::tests) endpoint: String,
     pub(in crate::commands::tests) token: String,
@@ -49,6 +46,12 @@ impl Recorder {
         });
         Self { endpoint, token, requests }
     }
+
+    /// Returns whether a request keeps being repeated.
+    pub(in crate::commands::tests) fn is_polled(&self) -> bool {
+        let requests = self.requests.lock();
+        requests.last().is_some_and(|last| requests.iter().filter(|request| *request == last).count() > 3)
+    }
 }
 
 async fn answer(
@@ -59,15 +62,14 @@ async fn answer(
     let (head, body) = request.into_parts();
     let message = body.into_data_stream().next().await.and_then(Result::ok).unwrap_or_default();
     let record = format!("{} {}", head.uri.path(), String::from_utf8_lossy(&message));
-    let repetitions = requests.lock().iter().filter(|earlier| **earlier == record).count();
-    let is_refused = repetitions >= MAX_REPETITIONS || record.contains("/RunCommand ");
+    let is_refused = record.contains("/RunCommand ");
     let is_deployment = record.contains("/GetDeployment ");
     requests.lock().push(record);
     let detail =
         DeploymentDetail { deployment: is_deployment.then_some(deployment), ..DeploymentDetail::default() };
     let handler = service_fn(|_: tonic::Request<()>| {
         ready(match is_refused {
-            true => Err(Status::unauthenticated("that is enough")),
+            true => Err(Status::unauthenticated("this node runs nothing")),
             false => Ok(tonic::Response::new(detail.clone())),
         })
     });
