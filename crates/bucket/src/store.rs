@@ -75,6 +75,15 @@ impl ObjectStore {
         }
     }
 
+    /// Tests the permission to delete, which volumes, databases and images need. The object does not exist, so a
+    /// refusal leaves nothing behind. In a directory, the permission to write includes it.
+    pub async fn test_deletion(&self) -> Result<(), Error> {
+        match &self.target {
+            BackupTarget::Directory { .. } => Ok(()),
+            BackupTarget::Bucket { .. } => self.bucket()?.delete("images/deletion-test").await,
+        }
+    }
+
     fn bucket(&self) -> Result<&Bucket, Error> {
         self.bucket.as_ref().map_err(Error::other)
     }

@@ -13,6 +13,8 @@ use crate::screen::escape;
 
 /// How much of an existing file is read to recognise it.
 const HEAD_BYTES: u64 = 1_024;
+/// Every backup is larger, because it holds the cluster's CA. An encrypted copy of a recovery key has about 500 bytes.
+const MIN_BACKUP_BYTES: u64 = 900;
 
 /// What a command writes. This decides who may read the file, and which file it may replace.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +86,7 @@ impl OutputFile {
 fn check_replaceable(path: &Path, content: Content) -> Result<(), Failure> {
     // A missing file has nothing to lose, and any other error also prevents the write.
     let Ok(metadata) = fs::metadata(path) else { return Ok(()) };
-    let has_head = |is_own: fn(&str) -> bool| {
+    let has_head = |is_own: &dyn Fn(&str) -> bool| {
         let mut head = Vec::new();
         let result = File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
         // Scripts create empty files with `mktemp`.
@@ -95,16 +97,26 @@ fn check_replaceable(path: &Path, content: Content) -> Result<(), Failure> {
         Content::ManualPage if path.is_symlink() => return Ok(()),
         _ if !metadata.is_file() => "exists, and is not a regular file",
         Content::Secret => "exists, and may still be needed",
-        Content::Backup if !has_head(|head| head.starts_with("age-encryption.org/v1\n-> X25519 ")) => {
+        Content::Backup if !has_head(&|head| is_backup(head, metadata.len())) => {
             "exists, and is not a backup"
         }
-        Content::ManualPage if !has_head(|head| head.lines().any(is_manual_title)) => {
+        Content::ManualPage if !has_head(&|head| head.lines().any(is_manual_title)) => {
             "exists, and is not a manual page of Temps"
         }
         Content::Backup | Content::ManualPage | Content::Settings => return Ok(()),
     };
     Err(Failure::usage(escape(&format!("{} {problem}", path.display())))
         .help("choose another name, or remove the file"))
+}
+
+/// Without its key, an age file shows only its size and its recipients. A backup is for one X25519 key.
+fn is_backup(head: &str, bytes: u64) -> bool {
+    let header = head.lines().take_while(|line| !line.starts_with("--- "));
+    // Some age libraries add a meaningless "grease" recipient.
+    let recipients = header.filter(|line| line.starts_with("-> ") && !line.contains("-grease"));
+    bytes >= MIN_BACKUP_BYTES
+        && head.starts_with("age-encryption.org/v1\n-> X25519 ")
+        && recipients.count() == 1
 }
 
 fn is_manual_title(line: &str) -> bool {
@@ -126,18 +138,24 @@ mod tests {
 
     use super::{Content, OutputFile, write};
 
-    const BACKUP: &str = "age-encryption.org/v1\n-> X25519 old";
+    fn age_file(recipients: usize, bytes: usize) -> String {
+        let recipients = "-> X25519 share\nkey\n".repeat(recipients);
+        format!("{:x<bytes$}", format!("age-encryption.org/v1\n{recipients}--- mac\n"))
+    }
 
     #[test]
     fn replaces_only_its_own_kind() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
+        let (backup, key, shared) = (age_file(1, 2_000), age_file(1, 520), age_file(2, 2_000));
         for (content, old, is_replaced) in [
-            (Content::Backup, BACKUP, true),
+            (Content::Backup, backup.as_str(), true),
+            (Content::Backup, key.as_str(), false),
+            (Content::Backup, shared.as_str(), false),
             (Content::Backup, "", true),
             (Content::Backup, "# The recovery key of a temps cluster.", false),
             (Content::Backup, "age-encryption.org/v1\n-> scrypt salt 18", false),
-            (Content::Secret, BACKUP, false),
+            (Content::Secret, backup.as_str(), false),
             (Content::ManualPage, ".TH temps 1 \"temps 0.17.0\" Temps", true),
             (Content::ManualPage, ".TH temps 1 2020 Weather", false),
             (Content::Settings, "name = 'shop'", true),
@@ -153,9 +171,10 @@ mod tests {
     fn unfinished_write_leaves_the_old_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
-        fs::write(&path, BACKUP).unwrap();
+        let backup = age_file(1, 2_000);
+        fs::write(&path, &backup).unwrap();
         OutputFile::create(&path, Content::Backup).unwrap().append(b"half").unwrap();
-        assert_eq!(fs::read_to_string(&path).unwrap(), BACKUP);
+        assert_eq!(fs::read_to_string(&path).unwrap(), backup);
         let file = OutputFile::create(&path, Content::Backup).unwrap();
         fs::write(&path, "written meanwhile").unwrap();
         assert!(file.finish().is_err());

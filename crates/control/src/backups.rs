@@ -84,7 +84,10 @@ impl BackupSaver {
         }
         let is_write_only =
             contents.is_some() && (destination.is_write_only || !can_read(&objects, &file, &content).await?);
-        Ok(SavedBackup { file, bytes, taken_at, contents, is_write_only })
+        // Read the format again, because it may have switched during the upload.
+        let tests_deletion = !is_write_only && self.ledger.state().format().protects_by_default();
+        let cannot_delete = tests_deletion && objects.test_deletion().await.is_err();
+        Ok(SavedBackup { file, bytes, taken_at, contents, is_write_only, cannot_delete })
     }
 }
 

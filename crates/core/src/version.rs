@@ -14,7 +14,8 @@ mod release;
 mod switch;
 
 use crate::apply::{has_stale_build_secrets, retires_inherited_secret};
-use crate::command::{Command, LOG_FORMAT, Lifecycle, Rejection};
+use crate::command::{Command, DatabaseRequest, LOG_FORMAT, Lifecycle, Rejection};
+use crate::databases::IN_CLUSTER;
 use crate::model::{ClusterState, NodeId, NodeStatus};
 use crate::rollout::promotion::release_to_keep;
 use crate::routing::{address, moved_domains, shared_hosts};
@@ -176,6 +177,13 @@ pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejec
     if matches!(command, Command::Promote { deployment, .. } if release_to_keep(state, *deployment).is_some())
     {
         required_format = required_format.max(FORMAT_0_17);
+    }
+    // With an older log format, the choice to leave a database's backups in the cluster would not be recorded.
+    if let Command::Database { name, request: DatabaseRequest::Update { changes, .. } } = command
+        && changes.destination.as_deref() == Some(IN_CLUSTER)
+        && state.databases.values().any(|d| d.name == *name && d.settings.destination.is_none())
+    {
+        required_format = required_format.max(FORMAT_0_18);
     }
     let desired_format = required_format.max(preferred_format(state, command));
     if desired_format <= active_format {

@@ -1,5 +1,6 @@
 //! The recovery key, backup destinations, and backup downloads through the HTTP API and the dashboard.
 
+use temps_bucket::Location;
 use temps_core::command::{BackupCommand, Command, ImageReport};
 use temps_core::model::{BackupTarget, SavedBackup, SavedPackage};
 use temps_identity::recovery::RecoverySecret;
@@ -112,7 +113,11 @@ async fn change_alters_only_what_was_given_and_only_if_it_works() {
 
     check_refused(change.clone(), Ok(()), "there is no backup destination").await;
     check_refused(first, Ok(()), "add --write-only").await;
-    check_refused(declared.clone(), Err("it is full"), "was not added: the backup to offsite failed").await;
+    let error = add(&cluster, &declared, Err("it is full")).await.unwrap_err();
+    assert!(
+        error.contains("is stored with the given settings, but the backup") && stored().is_some(),
+        "{error}"
+    );
     add(&cluster, &declared, Ok(())).await.unwrap();
     let target = stored().unwrap().target;
     add(&cluster, &AddBackupPlaceRequest { every_ms: 3_600_000, ..change.clone() }, Ok(())).await.unwrap();
@@ -120,16 +125,57 @@ async fn change_alters_only_what_was_given_and_only_if_it_works() {
 
     check_refused(with_key("wrong"), Ok(()), "AccessDenied").await;
     check_refused(with_key("no-bucket"), Ok(()), "NoSuchBucket").await;
-    check_refused(with_key("writer-2"), Err("it is full"), "keeps its current key").await;
+    let readable = AddBackupPlaceRequest { is_write_only: Some(false), ..change.clone() };
+    check_refused(readable, Ok(()), "keeps its current key").await;
     let moved = AddBackupPlaceRequest { to: "s3://shop/other".to_owned(), ..change.clone() };
     check_refused(moved, Ok(()), "--accept abandon:offsite").await;
     // The stored secret key signs no request to another endpoint.
     let accept = vec!["abandon:offsite".to_owned()];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let to = file.path().display().to_string();
+    let unwritable = AddBackupPlaceRequest { to, accept: accept.clone(), ..change.clone() };
+    check_refused(unwritable, Ok(()), "cannot write to").await;
     let elsewhere = AddBackupPlaceRequest { endpoint: start_store().await, accept, ..change.clone() };
     check_refused(elsewhere, Ok(()), "needs an access key and a secret key").await;
     add(&cluster, &with_key("writer-2"), Ok(())).await.unwrap();
     assert!(matches!(settings(),
         Some((BackupTarget::Bucket { access_key, .. }, 3_600_000, true)) if access_key == "writer-2"));
+}
+
+#[tokio::test]
+async fn key_can_be_replaced_while_the_bucket_refuses_the_stored_one_too() {
+    let (cluster, key, endpoint) = (Cluster::start(1).await, RecoverySecret::random(), start_store().await);
+    cluster
+        .write(Command::SetRecoveryKey { recipient: key.recipient(), verifier: key.verifying_key() })
+        .await;
+    let name = || "offsite".to_owned();
+    let request = AddBackupPlaceRequest {
+        name: name(),
+        access_key: "new".to_owned(),
+        secret_key: "secret".to_owned(),
+        ..AddBackupPlaceRequest::default()
+    };
+    for (old_key, expected) in [("writer", "writer"), ("revoked", "new")] {
+        let location = Location {
+            to: "s3://shop",
+            endpoint: &endpoint,
+            region: "",
+            access_key: old_key,
+            secret_key: "s",
+        };
+        let target = location.parse().unwrap();
+        let old =
+            BackupCommand::AddDestination { name: name(), target, interval: 3_600_000, is_write_only: false };
+        cluster.write(Command::Backups(old)).await;
+        let outcome = Err("it is full".to_owned());
+        cluster.write(Command::Backups(BackupCommand::Attempted { name: name(), outcome })).await;
+        let error = add(&cluster, &request, Err("it is full")).await.unwrap_err();
+        let target = cluster.log.state().backup_destinations["offsite"].target.clone();
+        assert!(
+            matches!(target, BackupTarget::Bucket { access_key, .. } if access_key == expected),
+            "{error}"
+        );
+    }
 }
 
 /// Sends the request, and records `outcome` for each backup that it makes due, as the leader would.

@@ -105,6 +105,7 @@ async fn bucket_is_ok_only_if_a_recovery_could_read_it_or_it_is_declared_write_o
     let content = || (200, "state of localhost".to_owned());
     for (is_write_only, on_list, on_get, expected) in [
         (false, listed(), content(), "ok"),
+        (false, listed(), content(), "cannot delete"),
         (false, error(403, "AccessDenied"), content(), "unreadable"),
         (false, listed(), error(403, "AccessDenied"), "unreadable"),
         (false, error(401, "Unauthorized"), content(), "unreadable"),
@@ -122,6 +123,7 @@ async fn bucket_is_ok_only_if_a_recovery_could_read_it_or_it_is_declared_write_o
             true if is_busy.swap(false, Ordering::Relaxed) => error(503, "ServiceUnavailable"),
             true => (200, String::new()),
             false if line.contains("list-type=2") => on_list.clone(),
+            false if line.starts_with("DELETE") && expected == "cannot delete" => error(403, "AccessDenied"),
             false => on_get.clone(),
         })
         .await;
@@ -137,6 +139,7 @@ async fn bucket_is_ok_only_if_a_recovery_could_read_it_or_it_is_declared_write_o
             (Some(failure), _) => &failure.reason,
             _ if destination.is_unreadable() => "unreadable",
             (_, Some(backup)) if backup.is_write_only => "write-only",
+            (_, Some(backup)) if backup.cannot_delete => "cannot delete",
             _ => "ok",
         };
         assert!(state.ends_with(expected), "{state:?} instead of {expected:?}");

@@ -57,7 +57,7 @@ impl ApplyContext<'_> {
                 if !destination.images.saved.is_empty() {
                     destination.images.check_request = self.index;
                 }
-                self.retry_backup_moves();
+                self.retry_backup_moves(name);
                 done()
             }
             BackupCommand::Protect { name } => self.protect(name),
@@ -133,7 +133,7 @@ impl ApplyContext<'_> {
             images,
         };
         self.state.backup_destinations.insert(name.to_owned(), destination);
-        self.retry_backup_moves();
+        self.retry_backup_moves(name);
         done()
     }
 
@@ -156,11 +156,22 @@ impl ApplyContext<'_> {
                 ),
             });
         }
+        if destination.last.as_ref().is_some_and(|backup| backup.cannot_delete) {
+            return Err(Rejection::Conflict {
+                reason: format!(
+                    "{name} takes backups of the cluster, but volumes, databases and images need a key that may also delete; allow that, and run `temps backups run {name}`"
+                ),
+            });
+        }
         let was_default = destination.is_default;
         for (other, destination) in &mut self.state.backup_destinations {
             destination.is_default = other == name;
         }
-        let has_moved = !self.format.protects_by_default() && self.move_database_backups(name);
+        let has_moved = if self.format.protects_by_default() {
+            self.release_held_backups()
+        } else {
+            self.move_database_backups(name)
+        };
         if has_moved || !was_default { done() } else { unchanged() }
     }
 

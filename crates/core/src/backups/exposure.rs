@@ -232,10 +232,13 @@ fn advice_for_backups_in_cluster(view: DatabaseView<'_>) -> Advice {
     let update = format!("run `temps databases update {name} --backups-to {bucket}`");
     match &view.store.backup_move {
         _ if view.database.settings.keeps_backups_in_cluster => Advice::optional(update),
-        Some(BackupMove::Failed { reason }) => Advice::needed(format!(
+        Some(BackupMove::Failed { reason, .. }) => Advice::needed(format!(
             "make the bucket work for the database's containers, and run `temps backups run {bucket}`. Its backups have returned to the cluster, because {}",
             reason.as_deref().unwrap_or("its WAL could not be archived in the bucket")
         )),
+        Some(BackupMove::Undecided) if destination_for_databases(state).is_some() => {
+            Advice::needed(format!("{update}, or confirm with `--backups-to cluster` that they stay there"))
+        }
         _ if destination_for_databases(state).is_some() => Advice::needed(update),
         _ if state.backup_destinations.values().all(|d| d.target.holds_databases()) => {
             protection_advice(state)
@@ -264,6 +267,12 @@ fn protection_advice(state: &ClusterState) -> Advice {
         Some(_) if !state.format().protects_by_default() => Advice::needed("run `temps cluster upgrade`"),
         Some((name, destination)) if destination.last.is_none() && destination.failure.is_none() => {
             awaited_cluster_backup(state, name)
+        }
+        Some((name, d)) if d.failure.is_none() && d.last.as_ref().is_some_and(|last| last.cannot_delete) => {
+            if d.due_at <= state.clock {
+                return Advice::optional(format!("wait for the next backup to {name}"));
+            }
+            Advice::needed(format!("allow the key of {name} to delete, and run `temps backups run {name}`"))
         }
         Some((name, _)) => Advice::needed(format!("repair {name}, and run `temps backups run {name}`")),
     }

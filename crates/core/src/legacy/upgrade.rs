@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::ApplyContext;
-use crate::backups;
-use crate::model::{DeploymentGroup, MILLION, Millis, Phase, ReleaseVerdict, TargetChange};
+use crate::model::{BackupTarget, DeploymentGroup, MILLION, Millis, Phase, ReleaseVerdict, TargetChange};
 use crate::routing::address;
 use crate::routing::domains::DomainOwners;
 use crate::version::LogFormat;
@@ -38,12 +37,14 @@ impl ApplyContext<'_> {
 
     /// Backs up the data of a cluster from before log format 23 like that of a new one.
     fn protect_existing_data(&mut self) {
-        // With a default bucket, a database has its backups in the cluster only because a user chose that.
-        if self.state.backup_destinations.values().any(|d| d.is_default && d.target.holds_databases()) {
-            self.state.databases.update_where(
-                |database| database.settings.destination.is_none() && backups::is_permanent(database),
-                |database| database.settings.keeps_backups_in_cluster = true,
-            );
+        self.hold_possibly_chosen_backups();
+        // A bucket that took only the cluster's backups needed no permission to delete. Its next backup tests that.
+        for destination in self.state.backup_destinations.values_mut() {
+            let is_bucket = matches!(destination.target, BackupTarget::Bucket { .. });
+            if let Some(last) = destination.last.as_mut().filter(|_| is_bucket && !destination.is_default) {
+                last.cannot_delete = true;
+                destination.due_at = destination.due_at.min(self.state.clock);
+            }
         }
         self.choose_default_destination();
         let now = self.wall_time;

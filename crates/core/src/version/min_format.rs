@@ -104,6 +104,9 @@ fn for_contents(command: &Command) -> u16 {
         {
             FORMAT_0_16
         }
+        Command::Backups(BackupCommand::Attempted { outcome: Ok(backup), .. }) if backup.cannot_delete => {
+            super::FORMAT_0_18
+        }
         Command::Backups(BackupCommand::Attempted { outcome: Ok(backup), .. })
             if backup.contents.is_some() =>
         {

@@ -22,36 +22,65 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const TEST_CONTENT: &[u8] = b"temps";
 const UNREADABLE: &str = "the key may not read the backups, so a recovery would fail; allow it to list and read, or add --write-only if you keep another key for a recovery";
 
-/// Finds most mistakes before databases and volumes get the new settings. Writes a small file to a bucket, and
-/// reads it back unless the key is write-only. A directory is only listed, because the leader can still save a
-/// backup to a full one.
-pub(super) async fn test_access(target: &BackupTarget, is_write_only: bool) -> Result<(), String> {
+/// Proves new settings before they are stored, because databases and volumes get them at once. Writes a small file,
+/// and lists and reads it unless the key is write-only. A destination that `has_data` must also allow deletions.
+pub(super) async fn test_access(
+    target: &BackupTarget,
+    is_write_only: bool,
+    has_data: bool,
+) -> Result<(), String> {
     let store = ObjectStore::new(target.clone());
-    let test = async {
-        if matches!(target, BackupTarget::Directory { .. }) {
-            return store.list(backup_names::PREFIX).await.map(drop).map_err(|error| {
-                format!("{}; mount it on every machine, and let the Temps service write to it", error.reason)
-            });
+    let (content, advice) = match target {
+        // An empty file fits on a full disk, where the leader can still replace an old backup.
+        BackupTarget::Directory { .. } => {
+            (&[][..], "mount it on every machine, and let the Temps service write to it")
         }
+        BackupTarget::Bucket { .. } => (
+            TEST_CONTENT,
+            "check the bucket's name, the endpoint, the region, the keys and their permission to write, and allow a new key a minute to become valid",
+        ),
+    };
+    let test = async {
         // Use the same prefix as backups, so that the bucket's lifecycle rule removes the file if the access
         // key lacks permission to delete it.
         let file = format!("{}key-test-{}", backup_names::PREFIX, wall_clock());
-        store.put(&file, Bytes::from_static(TEST_CONTENT)).await.map_err(|error| {
-            format!(
-                "cannot write to {target} ({}); check the bucket's name, the endpoint, the region, the keys and \
-                 their permission to write, and allow a new key a minute to become valid",
-                error.reason
-            )
-        })?;
-        let read = if is_write_only { Ok(None) } else { store.get(&file, TEST_CONTENT.len()).await };
+        let written = store.put(&file, Bytes::from_static(content)).await;
+        written.map_err(|error| format!("cannot write to {target} ({}); {advice}", error.reason))?;
+        let read = async {
+            store.list(&file).await?;
+            store.get(&file, content.len()).await
+        };
+        let read = if is_write_only { Ok(None) } else { read.await };
         let _ = store.delete(&file).await;
-        read.map(drop).map_err(|error| match error.kind {
+        read.map_err(|error| match error.kind {
             ErrorKind::Denied => UNREADABLE.to_owned(),
             _ => format!("cannot read from {target} ({})", error.reason),
-        })
+        })?;
+        if has_data && let Err(error) = store.test_deletion().await {
+            return Err(format!(
+                "cannot delete in {target} ({}), which its volumes, databases and images need; allow the key to delete",
+                error.reason
+            ));
+        }
+        Ok(())
     };
     let result = timeout(ACCESS_TEST_TIMEOUT, test).await;
     result.unwrap_or_else(|_| Err(format!("{target} does not respond; check that the nodes can reach it")))
+}
+
+/// Returns whether `target` may replace the stored key although it has failed its test. Restores need a new key also
+/// while the bucket refuses all writes, for example because it is full. A key that reads is not given up for one
+/// that does not.
+pub(super) async fn is_no_worse(target: &BackupTarget, stored: &BackupDestination) -> bool {
+    let can_list = async |target: &BackupTarget| {
+        let store = ObjectStore::new(target.clone());
+        matches!(timeout(ACCESS_TEST_TIMEOUT, store.list(backup_names::PREFIX)).await, Ok(Ok(_)))
+    };
+    stored.target.has_same_location(target)
+        && stored.failure.is_some()
+        // The recorded failure may have been temporary.
+        && test_access(&stored.target, true, false).await.is_err()
+        && (can_list(target).await || !can_list(&stored.target).await)
 }
 
 /// Proposes a further command for one request. `step` gives it an idempotency key of its own.

@@ -2,7 +2,7 @@
 
 use temps_bucket::Location;
 use temps_core::apply::apply;
-use temps_core::backups::{exposure, usage};
+use temps_core::backups::{exposure, has_data, usage};
 use temps_core::command::{BackupCommand, Command, Entry, Outcome};
 use temps_core::model::{BackupDestination as StoredDestination, BackupTarget, ClusterState, DAY};
 use temps_ledger::wall_clock;
@@ -13,7 +13,7 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::attempt::{await_backup, await_images, follow_up, test_access};
+use super::attempt::{await_backup, await_images, follow_up, is_no_worse, test_access};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::handlers::deployments::releasing;
@@ -50,41 +50,36 @@ pub(crate) async fn add(
     if stored.is_some_and(|stored| !stored.target.has_same_location(&target)) {
         check_abandoning(&state, name, &request.accept)?;
     }
-    let consequence = match stored {
-        Some(_) => format!("{name} keeps its current key and settings"),
-        None => format!("{name} was not added"),
-    };
-    let explain = move |reason: &str| Status::already_exists(format!("{consequence}: {reason}"));
-    if stored.is_none_or(|stored| stored.target != target) {
-        test_access(&target, is_write_only).await.map_err(|reason| explain(&reason))?;
-    }
-    let undo = match stored.cloned() {
-        Some(StoredDestination { target, interval, is_write_only, .. }) => {
-            BackupCommand::AddDestination { name: name.clone(), target, interval, is_write_only }
-        }
-        None => BackupCommand::RemoveDestination { name: name.clone() },
-    };
-    let (context, name) = (context.clone(), name.clone());
-    // Use a task, so that a failed change is undone even if the client has disconnected.
-    let task = tokio::spawn(async move {
-        let mut receipt = context.propose(&caller, Command::Backups(change)).await?;
-        let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
-        if no_change {
-            receipt =
-                follow_up(&context, &caller, "save", BackupCommand::SaveNow { name: name.clone() }).await?;
-        }
-        match await_backup(&context, &caller, &name, receipt.index).await {
-            Ok(destination) if destination.target == target => Ok(BackupPlaceChanged { no_change }),
-            Ok(_) => Err(Status::already_exists(format!("another request has changed {name}; try again"))),
-            Err(failure) => {
-                if !no_change {
-                    follow_up(&context, &caller, "undo", undo).await?;
-                }
-                Err(explain(failure.message()))
+    let is_tested =
+        stored.is_some_and(|stored| stored.target == target && (is_write_only || !stored.is_write_only));
+    if !is_tested && let Err(reason) = test_access(&target, is_write_only, has_data(&state, name)).await {
+        match stored {
+            Some(stored) if is_no_worse(&target, stored).await => {}
+            Some(_) => {
+                return Err(Status::already_exists(format!(
+                    "{name} keeps its current key and settings: {reason}"
+                )));
             }
+            None => return Err(Status::already_exists(format!("{name} was not added: {reason}"))),
         }
-    });
-    task.await.map_err(|error| Status::internal(error.to_string()))?
+    }
+    let mut receipt = context.propose(&caller, Command::Backups(change)).await?;
+    let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
+    if no_change {
+        receipt = follow_up(context, &caller, "save", BackupCommand::SaveNow { name: name.clone() }).await?;
+    }
+    let result = await_backup(context, &caller, name, receipt.index).await;
+    let is_stored = context.ledger.state().backup_destinations.get(name).is_some_and(|d| d.target == target);
+    match result {
+        _ if !is_stored => Err(Status::already_exists(format!(
+            "another request has changed or removed {name}; see `temps backups`"
+        ))),
+        Ok(_) => Ok(BackupPlaceChanged { no_change, is_saved: true }),
+        Err(failure) => Err(Status::new(
+            failure.code(),
+            format!("{name} is stored with the given settings, but {}", failure.message()),
+        )),
+    }
 }
 
 /// Fails if the cluster would refuse `change`, so that nothing is tested or accepted in vain.
@@ -120,7 +115,7 @@ pub(crate) async fn remove(
         check_abandoning(&state, &name, &accept)?;
     }
     let no_change = context.propose_change(&caller, Command::Backups(removal)).await?;
-    Ok(BackupPlaceChanged { no_change })
+    Ok(BackupPlaceChanged { no_change, is_saved: false })
 }
 
 pub(crate) async fn run(
@@ -134,7 +129,7 @@ pub(crate) async fn run(
     let index = context.propose(&caller, save).await?.index;
     await_backup(context, &caller, &name, index).await?;
     await_images(context, &name, index).await?;
-    Ok(BackupPlaceChanged { no_change: false })
+    Ok(BackupPlaceChanged { no_change: false, is_saved: true })
 }
 
 pub(crate) async fn protect(
@@ -144,7 +139,7 @@ pub(crate) async fn protect(
 ) -> ApiResult<BackupPlaceChanged> {
     limits::check_text_length("the name", &request.name)?;
     let command = Command::Backups(BackupCommand::Protect { name: request.name });
-    Ok(BackupPlaceChanged { no_change: context.propose_change(&caller, command).await? })
+    Ok(BackupPlaceChanged { no_change: context.propose_change(&caller, command).await?, is_saved: false })
 }
 
 pub(crate) async fn list(

@@ -7,7 +7,7 @@ use serde_json::json;
 use temps_bucket::{Location, without_bucket_in_endpoint};
 use temps_core::model::DAY;
 use temps_core::text;
-use temps_core::version::FORMAT_0_17;
+use temps_core::version::{FORMAT_0_17, FORMAT_0_18};
 use temps_wire::client::Api;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, ListBackupPlacesRequest, ListBackupPlacesResponse,
@@ -23,9 +23,12 @@ use crate::json::{self, time};
 use crate::screen::{Table, escape};
 use crate::timeline;
 
+const UNCONFIRMED: &str =
+    "This node is older than 0.18, and does not wait for the backup. `temps backups` shows its result.";
+
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "The command saves a backup of the cluster and reads it back. If that fails, nothing is changed. The first\n\
+    after_help = "The command tests the access, and changes nothing if that fails. Then it saves a backup of the cluster. The first\n\
     destination that works also gets all volumes, databases and images. For an existing name, only the given options change.\n\n\
     Files are named by timestamp, such as temps-2026-03-01T021500Z.age. A directory keeps the 30 newest backups and\n\
     30 daily ones. In a bucket, delete old ones with a lifecycle rule.\n\n\
@@ -102,12 +105,19 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
     if args.write_only == Some(true) {
         versions::require(console, FORMAT_0_17, "--write-only").await?;
     }
-    let is_new = fetch(console).await?.places.iter().all(|place| place.name != args.name);
+    let stored = fetch(console).await?.places.into_iter().find(|place| place.name == args.name);
+    if let Some(stored) = &stored {
+        let differs = |given: &Option<String>, stored: &str| {
+            given.as_ref().is_some_and(|given| given.trim_end_matches('/') != stored.trim_end_matches('/'))
+        };
+        if differs(&args.to, &stored.to) || differs(&args.bucket.s3_endpoint, &stored.endpoint) {
+            require_guard(console, &args.name, &args.abandon).await?;
+        }
+    }
     let every_ms = match args.every {
         // The request has 0 for an interval that was not given.
         Some(every) => u64::try_from(every.as_millis()).map_err(Failure::usage)?.max(1),
-        None if is_new => DAY,
-        None => 0,
+        None => stored.as_ref().map_or(DAY, |stored| stored.every_ms),
     };
     let request = AddBackupPlaceRequest {
         name: args.name,
@@ -116,10 +126,28 @@ pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Fa
         accept: args.abandon.accept,
         ..args.bucket.into_request(console, args.to.unwrap_or_default())?
     };
-    console.client()?.send(&request, Api::add_backup_place).await?;
+    let is_saved = console.client()?.send(&request, Api::add_backup_place).await?.is_saved;
     note_bucket_in_endpoint(console, &request);
-    let message = if is_new { "Added the backup destination" } else { "Updated the backup destination" };
-    print_destination(console, &request.name, "added", message).await
+    if !is_saved {
+        console.screen.note(UNCONFIRMED);
+    }
+    let message =
+        if stored.is_none() { "Added the backup destination" } else { "Updated the backup destination" };
+    print_destination(console, &request.name, &[("added", true), ("is_saved", is_saved)], message).await
+}
+
+/// Fails if a node might give up the location of the destination `name` although it is in use, unless the user has
+/// accepted that.
+async fn require_guard(console: &mut Console, name: &str, args: &AbandonArgs) -> Result<(), Failure> {
+    let harm = format!("abandon:{name}");
+    if args.accept.contains(&harm) {
+        return Ok(());
+    }
+    let result =
+        versions::require(console, FORMAT_0_18, "the check that nothing uses a backup destination").await;
+    result.map_err(|failure| {
+        failure.help(format!("to go on without the check, add --accept {}", escape(&harm)))
+    })
 }
 
 /// If the endpoint URL ends in the bucket's name, prints a note with the actual location of the backups.
@@ -138,7 +166,7 @@ pub(super) async fn protect(console: &mut Console, name: String) -> Result<Code,
     let request = ProtectDataRequest { name };
     console.client()?.send(&request, Api::protect_data).await?;
     let message = "Volumes, databases and images are now backed up by default to";
-    print_destination(console, &request.name, "is_default", message).await
+    print_destination(console, &request.name, &[("is_default", true)], message).await
 }
 
 async fn fetch(console: &mut Console) -> Result<ListBackupPlacesResponse, Failure> {
@@ -240,11 +268,16 @@ fn to_json(dest: &BackupPlace) -> serde_json::Value {
 
 pub(super) async fn run(console: &mut Console, name: String) -> Result<Code, Failure> {
     let request = RunBackupRequest { name };
-    console.client()?.send(&request, Api::run_backup).await?;
-    print_destination(console, &request.name, "saves", "Saved a backup to").await
+    let is_saved = console.client()?.send(&request, Api::run_backup).await?.is_saved;
+    if !is_saved {
+        console.screen.note(UNCONFIRMED);
+    }
+    let message = if is_saved { "Saved a backup to" } else { "Requested a backup to" };
+    print_destination(console, &request.name, &[("saves", true), ("is_saved", is_saved)], message).await
 }
 
 pub(super) async fn remove(console: &mut Console, name: String, args: AbandonArgs) -> Result<Code, Failure> {
+    require_guard(console, &name, &args).await?;
     let request = RemoveBackupPlaceRequest { name, accept: args.accept };
     console.client()?.send(&request, Api::remove_backup_place).await?;
     let message =
@@ -253,18 +286,20 @@ pub(super) async fn remove(console: &mut Console, name: String, args: AbandonArg
 }
 
 /// Prints `message`, the destination as it is stored now, and what would still be lost. The JSON is that of the
-/// destination, with `true` under `key`.
+/// destination, with `flags` added.
 async fn print_destination(
     console: &mut Console,
     name: &str,
-    key: &str,
+    flags: &[(&str, bool)],
     message: &str,
 ) -> Result<Code, Failure> {
     let ListBackupPlacesResponse { mut places, exposures, .. } = fetch(console).await?;
     places.retain(|place| place.name == name);
     if console.screen.is_json() {
         let mut value = places.first().map_or_else(|| json!({ "name": name }), to_json);
-        value[key] = json!(true);
+        for (key, flag) in flags {
+            value[*key] = json!(flag);
+        }
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
     }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use temps_wire::proto::Node;
+
 use super::TestUser;
 
 #[tokio::test]
@@ -37,6 +39,22 @@ async fn backup_decrypts_only_with_recovery_key() {
     user.write_file("cluster.age", "hello");
     let output = user.run("backups check cluster.age --key-file recovery.key").await;
     assert!(output.code == 2 && output.stderr.contains("not in the age format"), "{output:?}");
+}
+
+#[tokio::test]
+async fn old_node_is_not_trusted_to_wait_or_to_guard() {
+    let user = TestUser::new().await;
+    user.cluster().nodes =
+        vec![Node { name: "n1".to_owned(), version: "0.17.0".to_owned(), ..Node::default() }];
+    let output = user.run("backups add nas --to /mnt/backups").await;
+    assert!(output.code == 0 && output.stderr.contains("does not wait"), "{output:?}");
+    let output = user.run("backups run nas").await;
+    assert!(output.stdout.starts_with("Requested a backup to nas"), "{output:?}");
+    for command in ["backups rm nas", "backups add nas --to /mnt/other"] {
+        let output = user.run(command).await;
+        assert!(output.code == 6 && output.stderr.contains("--accept abandon:nas"), "{output:?}");
+        assert_eq!(user.run(&format!("{command} --accept abandon:nas")).await.code, 0);
+    }
 }
 
 #[tokio::test]

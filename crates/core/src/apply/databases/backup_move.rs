@@ -3,7 +3,8 @@
 use std::mem;
 
 use crate::apply::ApplyContext;
-use crate::model::{BackupMove, DatabasePart, ProjectId, RepositoryStatus};
+use crate::model::{BackupMove, DatabasePart, DatabaseStore, ProjectId, RepositoryStatus};
+use crate::{backups, databases};
 
 impl ApplyContext<'_> {
     pub(super) fn move_backups(&mut self, id: ProjectId) {
@@ -18,7 +19,9 @@ impl ApplyContext<'_> {
         let view = self.view(id);
         let Some(BackupMove::Unproven { archive, backups }) = view.store.backup_move.clone() else { return };
         // Without a primary, the destination is not at fault, so the move is repeated later.
-        let failure = view.database.primary().map(|_| BackupMove::Failed { reason: view.backup_failure() });
+        let at_fault = view.database.primary().and(view.database.settings.destination.clone());
+        let failure =
+            at_fault.map(|destination| BackupMove::Failed { destination, reason: view.backup_failure() });
         let store = self.store_mut(id);
         (store.archive, store.backups, store.backup_move) = (archive, backups, failure);
         self.switch_repository(id, None);
@@ -49,11 +52,35 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Lets the planner repeat the moves that have failed.
-    pub(in crate::apply) fn retry_backup_moves(&mut self) {
+    /// Lets the planner repeat the moves that have failed in the destination `name`, or that would now go there.
+    pub(in crate::apply) fn retry_backup_moves(&mut self, name: &str) {
+        let is_next = backups::destination_for_databases(self.state).is_some_and(|next| next == name);
         self.state.database_stores.update_where(
-            |store| matches!(store.backup_move, Some(BackupMove::Failed { .. })),
+            |store| matches!(&store.backup_move, Some(BackupMove::Failed { destination, .. }) if is_next || destination == name),
             |store| store.backup_move = None,
         );
+    }
+
+    /// Leaves backups in the cluster if a user may have chosen that before log format 23: they were moved there, or
+    /// are there despite a default bucket. `temps backups protect` may also have skipped such a database.
+    pub(crate) fn hold_possibly_chosen_backups(&mut self) {
+        let has_default_bucket =
+            self.state.backup_destinations.values().any(|d| d.is_default && d.target.holds_databases());
+        let held = databases::all(self.state).filter(|view| {
+            view.database.settings.destination.is_none()
+                && backups::is_permanent(view.database)
+                && (has_default_bucket || view.store.backups_moved_at.is_some())
+        });
+        for id in held.map(|view| view.database.id).collect::<Vec<_>>() {
+            self.store_mut(id).backup_move = Some(BackupMove::Undecided);
+        }
+    }
+
+    /// Lets the planner move the backups that wait for a decision. Returns whether there are any.
+    pub(in crate::apply) fn release_held_backups(&mut self) -> bool {
+        let is_held = |store: &DatabaseStore| store.backup_move == Some(BackupMove::Undecided);
+        let has_held = self.state.database_stores.values().any(is_held);
+        self.state.database_stores.update_where(is_held, |store| store.backup_move = None);
+        has_held
     }
 }

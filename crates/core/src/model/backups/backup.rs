@@ -79,6 +79,10 @@ pub struct SavedBackup {
     /// is declared write-only. Always `false` if `contents` is `None`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_write_only: bool,
+    /// Whether the access key has not been shown to delete objects, which volumes, databases and images need.
+    /// Recorded since log format 23.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_delete: bool,
 }
 
 /// Lists the data that can be recovered with a cluster backup. Database and volume backups can only be
@@ -193,12 +197,14 @@ pub struct BackupDestination {
 }
 
 impl BackupDestination {
-    /// Returns whether the last backup of the cluster succeeded and was read back. Only such a destination
-    /// takes over the backups of volumes, databases and images.
+    /// Returns whether the last backup of the cluster succeeded and was read back, with a key that may delete.
+    /// Only such a destination takes over the backups of volumes, databases and images.
     #[must_use]
     pub fn is_working(&self) -> bool {
-        let is_read_back = |backup: &SavedBackup| backup.contents.is_some() && !backup.is_write_only;
-        self.failure.is_none() && !self.is_write_only && self.last.as_ref().is_some_and(is_read_back)
+        let is_proof = |backup: &SavedBackup| {
+            backup.contents.is_some() && !backup.is_write_only && !backup.cannot_delete
+        };
+        self.failure.is_none() && !self.is_write_only && self.last.as_ref().is_some_and(is_proof)
     }
 
     /// Returns whether the destination unexpectedly denied reading the last backup, which means that a

@@ -37,7 +37,10 @@ pub enum BackupMove {
     /// which the backups return if the destination does not work.
     Unproven { archive: WalArchiveStatus, backups: RepositoryStatus },
     /// The backups have returned to the cluster. `reason` is the failure that their container reported.
-    Failed { reason: Option<String> },
+    Failed { destination: String, reason: Option<String> },
+    /// The backups may be in the cluster by a choice from before log format 23, which was not recorded. They stay
+    /// there until a user decides.
+    Undecided,
 }
 
 /// A Valkey copy's report of its replication role. A copy requests the leader lock by reporting that it is

@@ -57,7 +57,7 @@ impl Cluster {
             bytes: 1,
             taken_at: self.now,
             contents,
-            is_write_only: false,
+            ..SavedBackup::default()
         });
         self.write(Command::Backups(BackupCommand::Attempted { name: "offsite".to_owned(), outcome }));
         self.now += 2_000;

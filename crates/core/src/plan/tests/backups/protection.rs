@@ -7,8 +7,8 @@ use crate::backups::{default_destination, usage};
 use crate::command::{
     BackupCommand, Command, DatabaseChanges, DatabaseRequest, StoreWrite, TaskRequest, VolumeCommand,
 };
-use crate::model::{BackupPlace, DAY, DatabasePart, PartReport, RepositoryStatus, SavedBackup};
-use crate::version::FORMAT_0_17;
+use crate::model::{BackupPlace, BackupTarget, DAY, DatabasePart, PartReport, RepositoryStatus, SavedBackup};
+use crate::version::{self, FORMAT_0_17, FORMAT_0_18};
 use crate::{backups, volumes};
 
 const NAME: &str = "offsite";
@@ -16,6 +16,10 @@ const NAME: &str = "offsite";
 fn choose(destination: &str) -> Command {
     let changes = DatabaseChanges { destination: Some(destination.to_owned()), ..DatabaseChanges::default() };
     request(DatabaseRequest::Update { changes, context: None })
+}
+
+fn protect() -> Command {
+    Command::Backups(BackupCommand::Protect { name: NAME.to_owned() })
 }
 
 impl Cluster {
@@ -59,11 +63,13 @@ fn destination_protects_nothing_until_a_backup_was_read_back() {
     cluster.name_bucket("temps");
     let contents = backups::contents(&cluster.state).map(Box::new);
     let unreadable = SavedBackup { contents, is_write_only: true, ..SavedBackup::default() };
-    for outcome in [Err("refused".to_owned()), Ok(unreadable.clone())] {
+    let undeletable = SavedBackup { is_write_only: false, cannot_delete: true, ..unreadable.clone() };
+    for outcome in [Err("refused".to_owned()), Ok(unreadable.clone()), Ok(undeletable)] {
         cluster.attempt(outcome);
         cluster.advance(2_000);
         assert_eq!((default_destination(&cluster.state), cluster.database_destination()), (None, None));
         assert!(cluster.needs_action(DataKind::Database) && cluster.try_write(choose(NAME)).is_err());
+        assert!(cluster.try_write(protect()).is_err());
     }
     cluster.attempt(Ok(SavedBackup { is_write_only: false, ..unreadable }));
     cluster.advance(2_000);
@@ -90,6 +96,14 @@ fn database_returns_to_its_backups_if_the_bucket_fails_before_it_has_one() {
     assert_eq!((cluster.database_destination(), cluster.database().store.restorable_span()), (None, span));
     assert!(cluster.needs_action(DataKind::Database));
 
+    let (name, target) = ("nas".to_owned(), BackupTarget::Directory { path: "/mnt/nas".to_owned() });
+    let add =
+        BackupCommand::AddDestination { name: name.clone(), target, interval: DAY, is_write_only: false };
+    cluster.write(Command::Backups(add));
+    cluster.write(Command::Backups(BackupCommand::SaveNow { name }));
+    cluster.advance(2_000);
+    assert_eq!(cluster.database_destination(), None, "another destination repeats no move");
+
     cluster.write(Command::Backups(BackupCommand::SaveNow { name: NAME.to_owned() }));
     cluster.advance(2_000);
     cluster.report_repository(2);
@@ -114,16 +128,42 @@ fn upgrade_protects_the_data_of_a_cluster_that_has_a_destination() {
     let mut cluster = Cluster::with_database();
     cluster.back_up_database();
     cluster.add_bucket("temps");
-    let mut with_default = Cluster::with_database();
-    with_default.add_bucket("temps");
     cluster.state.backup_destinations.get_mut(NAME).unwrap().is_default = false;
-    // A database outside the default bucket of 0.17 is there by choice.
-    for (mut cluster, expected) in [(cluster, Some(NAME)), (with_default, None)] {
+    cluster.state.version = FORMAT_0_17;
+    cluster.write(Command::Upgrade);
+    cluster.advance(2_000);
+    // The key has yet to show that it may delete.
+    assert_eq!((default_destination(&cluster.state), cluster.database_destination()), (None, None));
+    cluster.save_cluster_backup();
+    cluster.advance(2_000);
+    assert!(default_destination(&cluster.state).is_some());
+    assert_eq!(cluster.database_destination(), Some(NAME));
+}
+
+#[test]
+fn database_outside_the_default_bucket_waits_for_a_decision_after_the_upgrade() {
+    for (decision, expected) in [(protect(), Some(NAME)), (choose("cluster"), None)] {
+        let mut cluster = Cluster::with_database();
+        cluster.back_up_database();
+        cluster.add_bucket("temps");
         cluster.state.version = FORMAT_0_17;
         cluster.write(Command::Upgrade);
         cluster.advance(2_000);
-        assert!(default_destination(&cluster.state).is_some());
+        assert!(cluster.database_destination().is_none() && cluster.needs_action(DataKind::Database));
+        cluster.write(decision);
+        cluster.advance(2_000);
         assert_eq!(cluster.database_destination(), expected);
+        assert!(!cluster.needs_action(DataKind::Database));
+    }
+}
+
+#[test]
+fn choice_of_the_cluster_needs_the_format_that_records_it() {
+    let mut cluster = Cluster::with_database();
+    cluster.state.version = FORMAT_0_17;
+    for (program, expected) in [("0.17.0", None), ("0.18.0", Some(FORMAT_0_18))] {
+        cluster.state.nodes.update_where(|_| true, |node| node.version = program.to_owned());
+        assert_eq!(version::for_command(&cluster.state, &choose("cluster")).ok(), expected);
     }
 }
 

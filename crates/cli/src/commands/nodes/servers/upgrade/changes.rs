@@ -133,7 +133,10 @@ impl Changes {
         };
         let mut working = backups.places.iter().filter(is_working).peekable();
         let has_destination = working.peek().is_some();
-        let has_bucket = working.any(|place| place.endpoint.starts_with("https://"));
+        let is_bucket = |place: &BackupPlace| place.endpoint.starts_with("https://");
+        // A database outside a default bucket may be there by choice, so it does not move by itself.
+        let takes_databases = working.any(is_bucket)
+            && !backups.places.iter().any(|place| place.is_default && is_bucket(place));
         let is_in_cluster = |subject: &str| {
             let database =
                 databases.iter().find(|database| subject == format!("the database {}", database.name));
@@ -144,7 +147,7 @@ impl Changes {
         // The exposures leave out previews and caches, whose backups stay where they are.
         let moved = backups.exposures.iter().filter(|exposure| match exposure.kind.as_str() {
             "volumes" => has_destination && exposure.advice.contains("backups protect"),
-            "database" => has_bucket && is_in_cluster(&exposure.subject),
+            "database" => takes_databases && is_in_cluster(&exposure.subject),
             _ => false,
         });
         self.add(Change::OffsiteBackups, moved.map(|exposure| exposure.subject.clone()));
@@ -187,8 +190,9 @@ impl Change {
                  application for a few seconds."
             }
             Self::OffsiteBackups => {
-                "Once the log format switches, these are backed up to the cluster's destination instead of a node. A \
-                 database's restore window starts again."
+                "Once the log format switches, these are backed up to the cluster's destination instead of a node, if \
+                 its key may delete. First limit the bucket's expiry rules and object locks to PREFIX/temps-, or they \
+                 will damage these backups. A database's restore window starts again."
             }
         }
     }

@@ -78,6 +78,7 @@ fn names_the_backups_that_a_working_destination_can_take() {
     for (place, expected) in [
         (directory, json!({ "offsite_backups": [volumes] })),
         (bucket.clone(), json!({ "offsite_backups": ["the database db", volumes] })),
+        (BackupPlace { is_default: true, ..bucket.clone() }, json!({ "offsite_backups": [volumes] })),
         (BackupPlace { is_write_only: true, ..bucket.clone() }, json!({})),
         (BackupPlace { failure: "denied".to_owned(), ..bucket }, json!({})),
     ] {
