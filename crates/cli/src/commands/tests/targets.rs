@@ -39,6 +39,7 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("deployments why", "i1"),
     ("databases create", "db --for shop"),
     ("databases restore", "db --as copy --for shop"),
+    ("databases connect", "db -- --version"),
     ("databases import", "db input"),
     ("databases export", "db output"),
     ("registries add", "registry.test --user ada"),
@@ -270,7 +271,7 @@ async fn all_leaves_only_the_flags() {
         setup.run(&mut definition, &format!("{command} --all"), &setup.exported()).await;
         assert!(!setup.requests().contains("-project") && !setup.requests().contains("-stage"), "{command}");
     }
-    for (flag, operation) in [("", "/RemoveEnvironment "), ("--all", "/RemoveProject ")] {
+    for (flag, operation) in [("", "RemoveEnvironment "), ("--all", "RemoveProject ")] {
         setup.run(&mut definition, &format!("projects rm shop {flag}"), &setup.exported()).await;
         assert!(setup.requests().contains(operation), "{}", setup.requests());
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::Response;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use temps_core::model::NodeId;
 use temps_identity::NodeIdentity;
@@ -60,20 +60,21 @@ async fn answer(
     request: Request,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let message = body.into_data_stream().next().await.and_then(Result::ok).unwrap_or_default();
-    let record = format!("{} {}", head.uri.path(), String::from_utf8_lossy(&message));
-    let is_refused = record.contains("/RunCommand ");
-    let is_deployment = record.contains("/GetDeployment ");
-    requests.lock().push(record);
-    let detail =
-        DeploymentDetail { deployment: is_deployment.then_some(deployment), ..DeploymentDetail::default() };
-    let handler = service_fn(|_: tonic::Request<()>| {
-        ready(match is_refused {
-            true => Err(Status::unauthenticated("this node runs nothing")),
-            false => Ok(tonic::Response::new(detail.clone())),
-        })
-    });
+    let operation = head.uri.path().rsplit('/').next().unwrap().to_owned();
+    // The client of a stream waits for the response's head before it sends its first message.
+    let mut reply = Some(Box::pin(stream::once(async move {
+        let message = body.into_data_stream().next().await.and_then(Result::ok).unwrap_or_default();
+        requests.lock().push(format!("{operation} {}", String::from_utf8_lossy(&message)));
+        match operation.as_str() {
+            "RunCommand" => Err(Status::unauthenticated("this node runs nothing")),
+            "GetDeployment" => {
+                Ok(DeploymentDetail { deployment: Some(deployment), ..DeploymentDetail::default() })
+            }
+            _ => Ok(DeploymentDetail::default()),
+        }
+    })));
+    let handler = service_fn(|_: tonic::Request<()>| ready(Ok(tonic::Response::new(reply.take().unwrap()))));
     // A frame header that announces an empty message.
     let request = Request::from_parts(head, axum::body::Body::from(vec![0; 5]));
-    Grpc::new(ProstCodec::default()).unary(handler, request).await
+    Grpc::new(ProstCodec::default()).server_streaming(handler, request).await
 }
