@@ -245,7 +245,7 @@ operations! {
     back_up_database: DatabaseName => DatabaseChanged, Deployer, |r| Project(&r.database), "backing up a database", databases::back_up;
     rotate_database: RotateDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "rotating a database's passwords", databases::rotate;
     show_database_url: DatabaseUrlRequest => DatabaseUrl, Deployer, |r| Project(&r.database), "connecting to a database", databases::show_url;
-    remove_database: DatabaseName => DatabaseChanged, Admin, |r| Project(&r.database), "removing a database", databases::remove;
+    remove_database: RemoveDatabaseRequest => DatabaseChanged, Admin, |r| Project(&r.database), "removing a database", databases::remove;
     list_domains: ListDomainsRequest => ListDomainsResponse, Viewer, |_| Listing, "reading", domains::list;
     add_domain: AddDomainRequest => DomainChanged, Deployer, |r| Project(&r.project), "adding a domain", domains::add;
     remove_domain: RemoveDomainRequest => DomainChanged, Deployer, |r| Domain(&r.name), "removing a domain", domains::remove;

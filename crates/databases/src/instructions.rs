@@ -23,6 +23,7 @@ use crate::contract::{
     Access, BackupInstructions, Bucket, Capabilities, CopyInstructions, Instructions, Location, Login,
     Origin, PoolInstructions, PostgresCopy, PostgresPasswords,
 };
+use crate::mask::mask_report;
 use crate::server::{Container, DatabaseServer, HttpResult, unavailable};
 use crate::{migrations, settings, valkey};
 
@@ -71,7 +72,9 @@ async fn record_report(container: Container, Path(kind): Path<String>, body: Str
         "backups" => serde_json::from_str(&body).map(StoreWrite::Backups),
         _ => return Err((StatusCode::NOT_FOUND, "there is no such report".to_owned())),
     };
-    container.write(write.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?).await
+    let mut write = write.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+    mask_report(&mut write, &container.read(|view, _| view.database.secrets(view.state))?);
+    container.write(write).await
 }
 
 async fn root_certificates(_: Container) -> HttpResult<String> {

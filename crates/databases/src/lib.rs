@@ -6,6 +6,7 @@ mod consul;
 mod contract;
 mod image;
 mod instructions;
+mod mask;
 mod migrations;
 mod roots;
 mod server;

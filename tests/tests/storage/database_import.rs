@@ -52,7 +52,8 @@ fn imports_into_a_database_of_0_15() -> Result {
     run(&cluster, &format!("create {DATABASE}"))?;
     let import = |cluster: &Cluster| -> Result {
         fs::write(cluster.cli().home.join("orders.sql"), "create table orders as select 236 as id;\n")?;
-        cluster.cli().text(&["databases", "import", DATABASE, "orders.sql", "--replace"])?;
+        cluster.cli().text(&["databases", "import", DATABASE, "orders.sql"])?;
+        check_refusal(cluster.cli().text(&["databases", "import", DATABASE, "orders.sql"]), "--replace")?;
         check_eq!(query(cluster, DATABASE, "select id from orders")?, "236", "the imported row");
         query(cluster, DATABASE, "drop table orders").map(drop)
     };

@@ -9,7 +9,8 @@ use jiff::tz::Offset;
 use temps_wire::proto::{
     CreateDatabaseRequest, Database, DatabaseActivity, DatabaseBackups, DatabaseCopyRequest, DatabaseLink,
     DatabaseName, DatabaseOptions, LinkDatabaseRequest, ListDatabasesRequest, ListDatabasesResponse,
-    RemovedDatabase, RotateDatabaseRequest, UnlinkDatabaseRequest, UpdateDatabaseRequest,
+    RemoveDatabaseRequest, RemovedDatabase, RotateDatabaseRequest, UnlinkDatabaseRequest,
+    UpdateDatabaseRequest,
 };
 use temps_wire::states::{CopyRole, DatabaseState};
 use temps_wire::wording::databases as wording;
@@ -115,7 +116,10 @@ pub(super) async fn handle_action(
             Operations::promote_database(context, caller, DatabaseCopyRequest { database, copy }).await
         }
         "backup" => Operations::back_up_database(context, caller, DatabaseName { database }).await,
-        "remove" => Operations::remove_database(context, caller, DatabaseName { database }).await,
+        "remove" => {
+            Operations::remove_database(context, caller, RemoveDatabaseRequest { database, force: false })
+                .await
+        }
         "update" => {
             let request = UpdateDatabaseRequest {
                 database,

@@ -21,8 +21,8 @@ use temps_core::text::frozen::DATABASE_IMAGE_TOO_OLD;
 use temps_wire::codes::ErrorCode;
 use temps_wire::proto::{
     self, CreateDatabaseRequest, DatabaseChanged, DatabaseCopyRequest, DatabaseName, DatabaseOptions,
-    LinkDatabaseRequest, ListDatabasesRequest, ListDatabasesResponse, StartCommand, UnlinkDatabaseRequest,
-    UpdateDatabaseRequest,
+    LinkDatabaseRequest, ListDatabasesRequest, ListDatabasesResponse, RemoveDatabaseRequest, StartCommand,
+    UnlinkDatabaseRequest, UpdateDatabaseRequest,
 };
 use tonic::Status;
 
@@ -222,13 +222,15 @@ pub(crate) async fn back_up(
 pub(crate) async fn remove(
     context: &ApiContext,
     caller: Caller,
-    request: DatabaseName,
+    request: RemoveDatabaseRequest,
 ) -> ApiResult<DatabaseChanged> {
     let state = context.read_fresh().await?;
-    following::refuse_removal(context, &state, &request.database).await?;
+    following::refuse_removal(context, &state, &request).await?;
+    let kept = databases::find(&state, &request.database).filter(|view| view.outlives_removal());
+    let removed_id = kept.map(|view| view.database.reference()).unwrap_or_default();
     let revoked = lifecycle::describe_revoked(&state, &caller, &request.database);
     let changed = propose(context, &caller, request.database, DatabaseRequest::Remove).await?;
-    Ok(DatabaseChanged { revoked, ..changed })
+    Ok(DatabaseChanged { revoked, removed_id, ..changed })
 }
 
 /// Translates a request for a database operation, such as `export`, into the command that performs it in the
@@ -306,7 +308,7 @@ async fn propose(
     Ok(DatabaseChanged {
         no_change: matches!(outcome, Outcome::NoChange(_)),
         deployment,
-        revoked: Vec::new(),
+        ..DatabaseChanged::default()
     })
 }
 

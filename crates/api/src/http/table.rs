@@ -128,7 +128,7 @@ table! {
     post "/databases/{database}/backup" back_up_database body DatabaseName => DatabaseChanged, "databases", "Begin a backup and a restore test";
     post "/databases/{database}/rotate" rotate_database body RotateDatabaseRequest => DatabaseChanged, "databases", "Begin to replace the passwords of all URLs";
     post "/databases/{database}/url" show_database_url body DatabaseUrlRequest => DatabaseUrl, "databases", "Show a database's URL with its password";
-    delete "/databases/{database}" remove_database query DatabaseName => DatabaseChanged, "databases", "Remove a database that has no links";
+    delete "/databases/{database}" remove_database query RemoveDatabaseRequest => DatabaseChanged, "databases", "Remove a database that has no links";
 
     get "/repositories" list_repositories query ListRepositoriesRequest => ListRepositoriesResponse, "repositories", "List connected repositories and the deployment status of their commits";
     put "/projects/{project}/repository" connect_repository body ConnectRepositoryRequest => ConnectRepositoryResponse, "repositories", "Connect a project to a repository, so that branches and pull requests are deployed";

@@ -18,8 +18,8 @@ use temps_project::Directory;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
     CreateDatabaseRequest, Database, DatabaseCopyRequest, DatabaseLink, DatabaseName, DatabaseOptions,
-    DatabaseUrlRequest, LinkDatabaseRequest, ListDatabasesResponse, RotateDatabaseRequest, StatusRequest,
-    UnlinkDatabaseRequest, UpdateDatabaseRequest,
+    DatabaseUrlRequest, LinkDatabaseRequest, ListDatabasesResponse, RemoveDatabaseRequest,
+    RotateDatabaseRequest, StatusRequest, UnlinkDatabaseRequest, UpdateDatabaseRequest,
 };
 use temps_wire::wording::databases as wording;
 
@@ -148,7 +148,9 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             let changed = client.send(&request, Api::promote_database).await?;
             follow(console, &request.database, changed, Goal::HasPrimary, wait).await
         }
-        DatabasesCommand::Rm { database, consent } => removal::run(console, database, consent).await,
+        DatabasesCommand::Rm { database, force, consent } => {
+            removal::run(console, RemoveDatabaseRequest { database, force }, consent).await
+        }
     }
 }
 

@@ -11,7 +11,8 @@
 use super::routing::POOL_PORT;
 use super::{APP_ROLE, DatabaseView};
 use crate::model::{
-    Database, DatabaseLink, DatabasePart, DatabaseRole, EnvironmentId, Redacted, RotationStage,
+    BackupTarget, ClusterState, Database, DatabaseLink, DatabasePart, DatabaseRole, EnvironmentId, Redacted,
+    RotationStage,
 };
 
 /// Valkey's default user. Clients that send only a password log in as this user.
@@ -135,6 +136,18 @@ impl Database {
         let own = ["superuser", "replication", "pool", "backups", "TLS", &sentinel].map(|p| self.derive(p));
         let logins = self.valid_logins().into_iter().map(|login| login.password);
         own.into_iter().chain([self.app_password()]).map(Redacted).chain(logins).collect()
+    }
+
+    /// Returns the passwords, and the keys of the buckets that the containers may be given.
+    #[must_use]
+    pub fn secrets(&self, state: &ClusterState) -> Vec<Redacted> {
+        let mut secrets = self.passwords();
+        for destination in state.backup_destinations.values() {
+            if let BackupTarget::Bucket { secret_key, .. } = &destination.target {
+                secrets.push(secret_key.clone());
+            }
+        }
+        secrets
     }
 
     pub(crate) fn roles(&self) -> impl Iterator<Item = &DatabaseRole> {

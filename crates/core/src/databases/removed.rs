@@ -1,7 +1,12 @@
 //! Queries about removed databases. Their names are free again, so users refer to one as `NAME@ID`.
 
 use super::DatabaseView;
-use crate::model::{ClusterState, Database, DatabasePart, Millis, ProjectId, RemovedDatabase, Volume};
+use crate::model::{
+    ClusterState, Database, DatabasePart, DatabaseProblem, Millis, ProjectId, RemovedDatabase, Volume,
+};
+
+/// How long a problem must last before a removal gives up the last writes. A restart or a failover is shorter.
+const LASTING_PROBLEM: Millis = 2 * 60_000;
 
 /// Finds a removed database by its [reference](RemovedDatabase::reference).
 #[must_use]
@@ -26,13 +31,18 @@ impl Database {
     pub fn may_have_backups(&self) -> bool {
         !self.settings.is_cache && (self.last_primary.is_some() || !self.former_repositories.is_empty())
     }
-}
 
-impl RemovedDatabase {
     /// Returns the name and the ID, such as `shop-db@7`.
     #[must_use]
     pub fn reference(&self) -> String {
-        format!("{}@{}", self.database.name, self.database.id.0)
+        format!("{}@{}", self.name, self.id.0)
+    }
+}
+
+impl RemovedDatabase {
+    #[must_use]
+    pub fn reference(&self) -> String {
+        self.database.reference()
     }
 
     #[must_use]
@@ -52,14 +62,25 @@ impl RemovedDatabase {
 
     /// Whether the record is of no further use, because it has expired or its backups are gone.
     pub(crate) fn is_obsolete(&self, state: &ClusterState, now: Millis) -> bool {
-        now >= self.expires_at || self.database.settings.destination.is_none() && self.volume(state).is_none()
+        // The places that the backups have left still have files that only these keys can decrypt.
+        let has_one_place =
+            self.store.backups_moved_at.is_none() && self.database.former_repositories.is_empty();
+        now >= self.expires_at
+            || has_one_place && self.database.settings.destination.is_none() && self.volume(state).is_none()
     }
 }
 
 impl DatabaseView<'_> {
+    /// Whether a removal keeps the keys of the database's backups.
+    #[must_use]
+    pub fn outlives_removal(self) -> bool {
+        self.state.format().keeps_removed_databases() && self.database.may_have_backups()
+    }
+
     /// Whether the removal of the database waits for its last writes to reach the backups.
     #[must_use]
     pub fn awaits_last_backup(self, now: Millis) -> bool {
+        use DatabaseProblem::{ArchiveFailing, BackupFailed, NoPrimary, RepositoryDown};
         let (database, store) = (self.database, self.store);
         let Some(removal) = database.removal.filter(|removal| now < removal.deadline) else { return false };
         let is_saved = match database.is_postgres() {
@@ -69,6 +90,11 @@ impl DatabaseView<'_> {
         let can_save = self.is_archiving()
             && self.instance(DatabasePart::Backups).is_some()
             && self.backup_failure().is_none();
-        can_save && !is_saved
+        // These are the problems from before the removal. With a later one, only the deadline ends the wait.
+        let is_broken = database.problems.iter().any(|open| {
+            matches!(open.problem, ArchiveFailing | BackupFailed | NoPrimary | RepositoryDown)
+                && now >= open.since.saturating_add(LASTING_PROBLEM)
+        });
+        !is_saved && (can_save || !is_broken)
     }
 }

@@ -167,6 +167,13 @@ impl<'a> DatabaseView<'a> {
         })
     }
 
+    /// Whether the primary has reported a program that knows the import option `replace`, which revision 2 added.
+    #[must_use]
+    pub fn supports_replace(self) -> bool {
+        let report = self.database.primary().and_then(|id| self.report(DatabasePart::Copy(id)));
+        report.is_some_and(|report| report.revision >= 2)
+    }
+
     /// Returns the oldest revision of the `temps-database` program among the healthy copies. Unhealthy copies
     /// are ignored, because their reports may predate the last update.
     pub(super) fn oldest_revision(self) -> Option<u32> {

@@ -47,7 +47,12 @@ fn next_step(view: DatabaseView<'_>, now: Millis) -> Option<DatabaseStep> {
     if view.database.is_removed {
         let image = view.state.environments.get(&view.database.image);
         let has_begun = image.is_none_or(|e| matches!(e.status, EnvironmentStatus::Removing { .. }));
-        return (!has_begun && !view.awaits_last_backup(now)).then_some(DatabaseStep::FinishRemoval);
+        if has_begun || !view.awaits_last_backup(now) {
+            return (!has_begun).then_some(DatabaseStep::FinishRemoval);
+        }
+        // Saving the last writes may need a failover, or a restart of the backups for their new destination.
+        let restart = || plan_backups(view, now).filter(|step| matches!(step, DatabaseStep::Run { .. }));
+        return end_session(view).or_else(restart);
     }
     // A restore cannot begin before the backups of its removed source are served.
     let is_borrowing = view.database.borrowed_volumes().is_some() && view.database.copies.is_empty();

@@ -7,7 +7,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde_json::Value;
 use temps_core::databases;
 use temps_core::model::ClusterState;
-use temps_wire::proto::{CommandInput, StartCommand};
+use temps_wire::proto::{CommandInput, RemoveDatabaseRequest, StartCommand};
 use tonic::Status;
 
 use crate::context::ApiContext;
@@ -23,13 +23,29 @@ const FOLLOWING_STATES: [&str; 3] = ["loading", "following", "cutting-over"];
 
 /// Only the primary has the record of an import. A database whose primary is down can be removed without this check,
 /// because nothing else could get rid of it.
-pub(super) async fn refuse_removal(context: &ApiContext, state: &ClusterState, name: &str) -> ApiResult<()> {
+pub(super) async fn refuse_removal(
+    context: &ApiContext,
+    state: &ClusterState,
+    request: &RemoveDatabaseRequest,
+) -> ApiResult<()> {
+    check_status(request, import_status(context, state, &request.database)).await
+}
+
+async fn check_status(
+    RemoveDatabaseRequest { database: name, force }: &RemoveDatabaseRequest,
+    status: impl Future<Output = Option<Value>>,
+) -> ApiResult<()> {
     let abandon = format!("run `temps databases import {name} --abandon` first");
-    let status = tokio::time::timeout(TIMEOUT, import_status(context, state, name)).await.map_err(|_| {
-        Status::failed_precondition(format!(
-            "{name} has not said in time whether it follows another server; if it does, {abandon}, and otherwise try again"
-        ))
-    })?;
+    let status = match tokio::time::timeout(TIMEOUT, status).await {
+        Ok(status) => status,
+        Err(_) if *force => None,
+        Err(_) => {
+            return Err(Status::failed_precondition(format!(
+                "{name} has not said in time whether it follows another server; try again, or run \
+                 `temps databases rm {name} --force` and, if it does follow one, drop its replication slot there"
+            )));
+        }
+    };
     match status.filter(|status| FOLLOWING_STATES.iter().any(|state| status["state"] == *state)) {
         Some(status) => Err(Status::failed_precondition(format!(
             "{name} follows {}, where its replication slot would keep WAL until the disk is full; {abandon}",
@@ -60,4 +76,23 @@ async fn import_status(context: &ApiContext, state: &ClusterState, name: &str) -
         }
     }
     serde_json::from_slice::<Value>(&response).ok()?.get_mut("result").map(Value::take)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use serde_json::json;
+
+    use super::{RemoveDatabaseRequest, check_status};
+
+    #[tokio::test(start_paused = true)]
+    async fn force_overrides_only_a_primary_that_does_not_respond() {
+        let request = |force| RemoveDatabaseRequest { database: "db".to_owned(), force };
+        let refusal = check_status(&request(false), pending()).await.unwrap_err();
+        assert!(refusal.message().contains("rm db --force"), "{refusal}");
+        check_status(&request(true), pending()).await.unwrap();
+        let following = ready(Some(json!({ "state": "following" })));
+        assert!(check_status(&request(true), following).await.unwrap_err().message().contains("--abandon"));
+    }
 }

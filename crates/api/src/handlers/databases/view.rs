@@ -40,6 +40,7 @@ pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis, all
         problems: problems.into_iter().map(Problem::line).collect(),
         warnings: warnings.into_iter().map(Problem::line).collect(),
         needs_update: view.outdated_program().is_some(),
+        supports_replace: view.supports_replace(),
         switching: database.switch.is_some(),
         switch_failure: database.switch_failure().unwrap_or_default(),
         restored_from: origin.map(|origin| origin.name.clone()).unwrap_or_default(),
@@ -167,7 +168,7 @@ fn backups_view(view: DatabaseView<'_>) -> DatabaseBackups {
         failure: view.backup_failure().unwrap_or_default(),
         tested_ms: status.tested_at,
         test_failure: status.test_failure.clone().unwrap_or_default(),
-        outlive_removal: view.state.format().keeps_removed_databases() && view.database.may_have_backups(),
+        outlive_removal: view.outlives_removal(),
         requested: status.handled_request < view.database.backup_request,
     }
 }

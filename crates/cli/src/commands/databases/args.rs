@@ -193,6 +193,9 @@ pub enum DatabasesCommand {
     Rm {
         /// The database's name. The ID of a removed database, such as shop-db@7, deletes its keys for good
         database: String,
+        /// Remove it even if its primary hangs. If it follows another server, its replication slot stays there
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         consent: ConfirmArgs,
     },

@@ -1,6 +1,6 @@
 //! Imports a dump or another server's database. `docs/design/database-import.md` describes the protocol.
 
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,8 @@ use crate::screen::{Screen, escape};
 use crate::settings::ConfirmArgs;
 
 const CHUNK_BYTES: usize = 64 << 10;
+/// How pg_dump begins the definition of something that has rows.
+const TABLE_DEFINITIONS: [&str; 3] = ["CREATE TABLE ", "CREATE UNLOGGED TABLE ", "CREATE MATERIALIZED VIEW "];
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -157,18 +159,48 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
 
 /// Refuses an import that the program in an outdated image would get wrong. With PostgreSQL, that program
 /// always replaces, and with Valkey it never does.
-async fn check_image(console: &Console, name: &str, options: &LoadOptions) -> Result<(), Failure> {
+async fn check_image(console: &mut Console, name: &str, options: &LoadOptions) -> Result<(), Failure> {
     let database = fetch(&console.client()?, name).await?;
-    let (problem, alternative) = match (wording::is_postgres(&database), options.replace) {
-        _ if !database.needs_update || options.check || options.follow => return Ok(()),
-        (true, false) => ("would not stop the dump from dropping tables", "add --replace to allow that"),
-        (false, true) => ("does not support --replace", "import into a new database"),
+    if database.supports_replace || options.check || options.follow {
+        return Ok(());
+    }
+    let (problem, remedy) = match (wording::is_postgres(&database), options.replace) {
+        (true, false) if has_tables(console, name).await? => (
+            format!("{name} already has tables"),
+            "import into a new database, or add --replace to let the dump drop or change them".to_owned(),
+        ),
+        (false, true) => (
+            format!("the image of {name} is from an earlier version, which does not support --replace"),
+            format!("run  temps databases update {name}  first, or import into a new database"),
+        ),
         _ => return Ok(()),
     };
-    let message =
-        format!("nothing was imported: the image of {name} is from an earlier version, which {problem}");
-    Err(Failure::new(Code::Conflict, escape(&message))
-        .help(escape(&format!("run  temps databases update {name}  first, or {alternative}"))))
+    Err(Failure::new(Code::Conflict, escape(&format!("nothing was imported: {problem}")))
+        .help(escape(&remedy)))
+}
+
+/// Reads an export up to its first table, which comes before all rows. Every image can export.
+async fn has_tables(console: &mut Console, name: &str) -> Result<bool, Failure> {
+    let (output, _input) = open(&console.client()?, name, "export-sql").await?;
+    let (mut line, mut is_found) = (Vec::new(), false);
+    let result = receive(&mut console.screen, output, |_, bytes| {
+        is_found = defines_table(&mut line, bytes);
+        if is_found { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
+    })
+    .await;
+    if is_found { Ok(true) } else { result.map(|()| false) }
+}
+
+/// Searches the next `bytes` of an export. `line` keeps the unfinished line between calls.
+fn defines_table(line: &mut Vec<u8>, bytes: &[u8]) -> bool {
+    bytes.split_inclusive(|byte| *byte == b'\n').any(|part| {
+        line.extend_from_slice(part);
+        let is_definition = TABLE_DEFINITIONS.iter().any(|start| line.starts_with(start.as_bytes()));
+        if part.ends_with(b"\n") {
+            line.clear();
+        }
+        is_definition
+    })
 }
 
 pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result<Code, Failure> {
@@ -294,7 +326,22 @@ fn upload(mut dump: impl Read, input: &mpsc::Sender<CommandInput>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{LoadOptions, Options, Value, json};
+    use super::{LoadOptions, Options, Value, defines_table, json};
+
+    #[test]
+    fn finds_a_table_however_the_export_is_split() {
+        let empty = "-- CREATE TABLE in a comment\nCREATE EXTENSION IF NOT EXISTS vector;\n";
+        let filled = format!("{empty}CREATE TABLE public.orders (\n");
+        for size in 1..=filled.len() {
+            for (export, expected) in [(empty, false), (filled.as_str(), true)] {
+                let mut line = Vec::new();
+                assert_eq!(
+                    export.as_bytes().chunks(size).any(|bytes| defines_table(&mut line, bytes)),
+                    expected
+                );
+            }
+        }
+    }
 
     #[test]
     fn options_match_the_examples_of_the_contract() {

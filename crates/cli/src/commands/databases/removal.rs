@@ -5,7 +5,10 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use temps_wire::client::{Api, Client};
-use temps_wire::proto::{DatabaseName, ListDatabasesRequest, ListDatabasesResponse, RemovedDatabase};
+use temps_wire::proto::{
+    Database, DatabaseChanged, ListDatabasesRequest, ListDatabasesResponse, RemoveDatabaseRequest,
+    RemovedDatabase,
+};
 use temps_wire::states::DatabaseState;
 use temps_wire::wording::databases as wording;
 
@@ -22,11 +25,15 @@ use crate::watch::wait_for_interrupt;
 /// Longer than the cluster waits for a database's last backup.
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-pub(super) async fn run(console: &mut Console, name: String, consent: ConfirmArgs) -> Result<Code, Failure> {
+pub(super) async fn run(
+    console: &mut Console,
+    request: RemoveDatabaseRequest,
+    consent: ConfirmArgs,
+) -> Result<Code, Failure> {
     let (client, mode) = (console.client()?, console.settings.confirm_mode(consent));
-    let earlier = list(&client).await?.removed;
-    let (request, result) = (DatabaseName { database: name.clone() }, json!({ "removed": name }));
-    if earlier.iter().any(|removed| removed.id == name) {
+    let name = request.database.clone();
+    let result = json!({ "removed": name });
+    if list(&client).await?.removed.iter().any(|removed| removed.id == name) {
         let question = format!("Delete the keys of {name}? Its backups can then never be restored.");
         console.screen.confirm_by_name(&escape(&question), &name, mode)?;
         client.send(&request, Api::remove_database).await?;
@@ -35,17 +42,14 @@ pub(super) async fn run(console: &mut Console, name: String, consent: ConfirmArg
     let database = fetch(&client, &name).await?;
     let question = format!("Remove {name}? {}.", wording::removal_effect(&database));
     console.screen.confirm_by_name(&escape(&question), &name, mode)?;
-    let revoked = client.send(&request, Api::remove_database).await?.revoked;
+    let DatabaseChanged { revoked, removed_id, .. } = client.send(&request, Api::remove_database).await?;
     let result = json!({ "removed": name, "revoked": revoked });
     let mut text = format!("Removed {name}.");
-    if database.backups.is_some_and(|backups| backups.outlive_removal) {
+    if !removed_id.is_empty() {
         console.screen.note("saving the last writes");
-        let mut all = await_removal(&client, &name).await?.into_iter();
-        text += &match all.rfind(|removed| removed.name == name && earlier.iter().all(|e| e.id != removed.id))
-        {
-            Some(removed) => describe_restore(&removed, &console.screen.options.zone),
-            None => " It had no backup, so it cannot be restored.".to_owned(),
-        };
+        let listed =
+            await_removal(&client, &name).await?.into_iter().find(|removed| removed.id == removed_id);
+        text += &describe_restore(&database, &removed_id, listed, &console.screen.options.zone);
     }
     if !revoked.is_empty() {
         text += &format!(" {}", describe_revoked(&name, &revoked));
@@ -107,12 +111,39 @@ async fn await_removal(client: &Client, name: &str) -> Result<Vec<RemovedDatabas
     }
 }
 
-fn describe_restore(removed: &RemovedDatabase, zone: &TimeZone) -> String {
-    let RemovedDatabase { id, name, .. } = removed;
-    let moment = removed.restorable_until_ms.map(|millis| format!(" as of {}", format_date(millis, zone)));
-    format!(
-        " Until {}, its data{} can be restored with  temps databases restore {id} --as {name}",
-        format_date(removed.expires_ms, zone),
-        moment.unwrap_or_default()
-    )
+/// The database is not `listed` for a caller whose role in it has ended with the removal.
+fn describe_restore(
+    database: &Database,
+    id: &str,
+    listed: Option<RemovedDatabase>,
+    zone: &TimeZone,
+) -> String {
+    let command = format!("temps databases restore {id} --as {}", database.name);
+    let had_backup = database.backups.as_ref().is_some_and(|backups| backups.restorable_until_ms.is_some());
+    match listed.and_then(|removed| Some((removed.expires_ms, removed.restorable_until_ms?))) {
+        Some((expiry, moment)) => format!(
+            " Until {}, its data as of {} can be restored with  {command}",
+            format_date(expiry, zone),
+            format_date(moment, zone)
+        ),
+        None if had_backup => format!(" An admin of the cluster can restore it with  {command}"),
+        None => format!(" It had no finished backup, but an admin of the cluster can try  {command}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_wire::proto::DatabaseBackups;
+
+    use super::{Database, TimeZone, describe_restore};
+
+    #[test]
+    fn caller_who_lost_the_role_learns_who_can_restore() {
+        let backups = Some(DatabaseBackups { restorable_until_ms: Some(1), ..DatabaseBackups::default() });
+        let database = Database { name: "db".to_owned(), backups, ..Database::default() };
+        assert_eq!(
+            describe_restore(&database, "db@7", None, &TimeZone::UTC),
+            " An admin of the cluster can restore it with  temps databases restore db@7 --as db"
+        );
+    }
 }

@@ -15,7 +15,7 @@ use crate::model::{
     OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RemovedDatabase, RepositoryStatus,
     RuntimeKind, Source, Variables, Volume,
 };
-use crate::{backups, recovery, text};
+use crate::{backups, databases, recovery, text};
 
 const DEFAULT_MEMORY: u64 = 1 << 30;
 const DEFAULT_VALKEY_MEMORY: u64 = 512 << 20;
@@ -32,7 +32,14 @@ impl ApplyContext<'_> {
                 "a database's name is its host name, so it must begin with a letter and must not be localhost",
             ));
         }
-        if self.state.project(name).is_some() || new.link.as_ref().is_some_and(|link| link.project == name) {
+        // A database takes over an empty project, which lets a role be granted before the database exists.
+        let is_taken = self.state.project(name).is_some_and(|project| {
+            !self.format.requires_existing_names()
+                || self.state.environments_of(project.id).next().is_some()
+                || self.state.repositories.contains_key(&project.id)
+                || databases::find(self.state, name).is_some()
+        });
+        if is_taken || new.link.as_ref().is_some_and(|link| link.project == name) {
             return Err(conflict(format!(
                 "{name} is already the name of a project or database; choose another name"
             )));

@@ -67,12 +67,13 @@ impl ApplyContext<'_> {
         let store = DatabaseStore {
             archive: store.archive.clone(),
             backups: store.backups.clone(),
+            backups_moved_at: store.backups_moved_at,
             ..DatabaseStore::default()
         };
         self.state.databases.remove(&id);
         self.state.database_stores.remove(&id);
-        let has_backups = store.restorable_span().is_some() || !database.former_repositories.is_empty();
-        let Some(removal) = database.removal.filter(|_| has_backups) else { return };
+        // The keys stay even if no backup is recorded, because the record starts empty in each new place.
+        let Some(removal) = database.removal else { return };
         let expires_at = self.state.clock.saturating_add(u64::from(database.settings.keep_days) * DAY);
         let database = Database { copies: [].into(), lock_holder: None, problems: Vec::new(), ..database };
         self.state

@@ -16,6 +16,11 @@ impl ApplyContext<'_> {
         let is_applicable = match (step, self.state.databases.get(&id)) {
             (DatabaseStep::Forget, _) => true,
             (DatabaseStep::FinishRemoval, Some(database)) => database.is_removed,
+            (DatabaseStep::EndSession(_) | DatabaseStep::Run { .. }, Some(database))
+                if database.removal.is_some() =>
+            {
+                true
+            }
             (_, database) => database.is_some_and(|database| !database.is_removed),
         };
         if !is_applicable {

@@ -145,3 +145,39 @@ fn node_with_the_backups_is_removed_only_by_force() {
     cluster.advance(0);
     assert!(cluster.state.removed_databases.is_empty());
 }
+
+#[test]
+fn removal_keeps_waiting_through_a_brief_failure() {
+    let (mut cluster, _) = Cluster::with_backed_up_database();
+    cluster.write(request(DatabaseRequest::Remove));
+    let status = WalArchiveStatus { is_failing: true, ..cluster.database().store.archive.clone() };
+    assert!(cluster.store(copy(1), StoreWrite::Archive(status)));
+    cluster.advance(60_000);
+    cluster.archive();
+    let saved_until = cluster.now;
+    cluster.advance(60_000);
+    assert_eq!(removed::find(&cluster.state, REFERENCE).unwrap().store.archive.until, saved_until);
+}
+
+#[test]
+fn keys_stay_although_no_backup_is_recorded() {
+    let (mut cluster, _) = Cluster::with_backed_up_database();
+    assert!(cluster.store(DatabasePart::Backups, StoreWrite::Backups(RepositoryStatus::default())));
+    cluster.write(request(DatabaseRequest::Remove));
+    cluster.advance(11 * 60_000);
+    assert!(removed::find(&cluster.state, REFERENCE).is_some());
+}
+
+#[test]
+fn database_takes_over_only_an_empty_project() {
+    let mut cluster = Cluster::with_containers();
+    cluster.write(Command::CreateProject { name: "db".to_owned() });
+    let project = cluster.state.project("db").unwrap().id;
+    cluster.write(creation(None));
+    assert_eq!(cluster.database().database.id, project);
+    assert!(cluster.rejection_message(creation(None)).contains("already the name"));
+
+    let mut cluster = Cluster::with_containers();
+    cluster.write(Command::CreateEnvironment { project: "db".to_owned(), environment: "staging".to_owned() });
+    assert!(cluster.rejection_message(creation(None)).contains("already the name"));
+}
