@@ -180,9 +180,28 @@ async fn repository_keeps_its_settings_and_lends_its_token_to_nobody() {
         let error = connect(client, fields).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
-    connect(&deployer, json!({ "token": "own" })).await.unwrap();
+    let url = "git.test/ann/shop";
+    let own = json!({ "url": url, "token": "own", "api": "https://own.test/api", "root": "OWN" });
+    connect(&deployer, own.clone()).await.unwrap();
     connect(&deployer, json!({ "unset": ["directory"] })).await.unwrap();
-    assert_eq!((stored().directory.as_str(), stored().api_url), ("", first.api_url));
+    assert_eq!(
+        (stored().directory.as_str(), stored().api_url.as_deref()),
+        ("", Some("https://own.test/api"))
+    );
+
+    // The admin's token must not reach a server that the deployer chose.
+    for (fields, expected) in [
+        (json!({ "token": "admin", "unset": ["api", "root"] }), "give the URL again"),
+        (json!({ "token": "admin", "url": url, "unset": ["root"] }), "https://own.test/api"),
+        (json!({ "token": "admin", "url": url, "unset": ["api"] }), "--unset root"),
+        (json!({ "directory": "web" }), "ci chose the server"),
+    ] {
+        let error = connect(&admin, fields).await.unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    connect(&admin, json!({ "token": "admin", "url": url, "unset": ["api", "root"] })).await.unwrap();
+    assert_eq!((stored().api_url, stored().root_cert), (None, None));
+    connect(&deployer, own).await.unwrap();
     connect(&deployer, json!({ "url": "other.test/ann/shop", "forge": "git" })).await.unwrap();
     assert_eq!((stored().api_url, stored().root_cert), (None, None));
 }

@@ -130,6 +130,9 @@ fn merge_repository(
             )));
         }
     }
+    if let Some(stored) = stored.filter(|stored| stored.connected_by != caller.name) {
+        check_takeover(stored, request, unset)?;
+    }
     if app_id.is_some() || app_key.is_some() {
         check_app(forge, app_id.as_deref().unwrap_or_default(), app_key.as_deref().unwrap_or_default())?;
         if token.is_some() || user.is_some() {
@@ -160,6 +163,33 @@ fn merge_repository(
         allow_private,
         basis: None,
     })
+}
+
+/// Refuses to keep a receiver of credentials that somebody else chose. This also applies to a request without
+/// credentials, because it makes the caller `connected_by`, whose next token would not be checked.
+fn check_takeover(
+    stored: &Repository,
+    request: &ConnectRepositoryRequest,
+    unset: Unset<'_>,
+) -> ApiResult<()> {
+    let mut steps = Vec::new();
+    if request.url.is_empty() {
+        steps.push(format!("give the URL again (it is {})", stored.url));
+    }
+    if let Some(api) = stored.api_url.as_ref().filter(|_| request.api.is_empty() && !unset.contains("api")) {
+        steps.push(format!("give --api again (it is {api}) or add `--unset api`"));
+    }
+    if stored.root_cert.is_some() && request.root.is_empty() && !unset.contains("root") {
+        steps.push("give the root certificate again or add `--unset root`".to_owned());
+    }
+    if steps.is_empty() {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!(
+        "{} chose the server that receives this repository's credentials, so you must confirm it; {}",
+        stored.connected_by,
+        steps.join("; ")
+    )))
 }
 
 fn parse_forge(name: &str, host: &str, stored: Option<&Repository>) -> ApiResult<Forge> {
