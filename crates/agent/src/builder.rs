@@ -209,7 +209,7 @@ impl DockerBuilder {
             .record_build()
             .map_err(|error| BuildFailure::Transient(format!("the build cannot be recorded: {error}")))?;
         let labels = self.labels(task);
-        let dockerfile_text = dockerfile::read(&path, dockerfile).await;
+        let dockerfile_text = dockerfile::read(task, &path, dockerfile).await;
         if let Err(reason) = dockerfile::check_preview(task, dockerfile, &dockerfile_text, source_options) {
             // A damaged context is not the Dockerfile's fault.
             self.open_context(&path, &context.digest, None).await?;

@@ -76,7 +76,7 @@ impl Dockerfile {
         let (mut stages, mut defaults) = (BTreeMap::new(), BTreeMap::new());
         let mut stage_name = String::new();
         let mut stage_count = 0;
-        for line in instructions(text) {
+        for line in instructions(text, escape_character(text)) {
             let Some((instruction, arguments)) = line.split_once(char::is_whitespace) else { continue };
             let words = split(&substitute(arguments, [&file.image.variables, values, &defaults]));
             match instruction.to_ascii_uppercase().as_str() {
@@ -158,8 +158,7 @@ impl Stage {
 }
 
 /// Returns the instructions without comments, each on one line. The lines of a here-document count as instructions.
-fn instructions(text: &str) -> Vec<String> {
-    let escape = if directives(text, "escape").next() == Some("`") { '`' } else { '\\' };
+fn instructions(text: &str, escape: char) -> Vec<String> {
     let (mut instructions, mut pending) = (Vec::new(), String::new());
     let is_code = |line: &&str| !line.is_empty() && !line.trim_start().starts_with('#');
     for line in lines(text).map(str::trim_end).filter(is_code) {
@@ -170,6 +169,13 @@ fn instructions(text: &str) -> Vec<String> {
     }
     instructions.extend((!pending.is_empty()).then(|| pending.trim().to_owned()));
     instructions
+}
+
+/// Returns the character that continues a line. BuildKit reads directives only up to the first line that is none.
+fn escape_character(text: &str) -> char {
+    let is_directive = |line: &&str| is_match(r"(?i)^\s*#\s*(syntax|escape|check)\s*=\s*\S", line);
+    let mut header = lines(text).take_while(is_directive);
+    if header.any(|line| directives(line, "escape").eq(["`"])) { '`' } else { '\\' }
 }
 
 /// Returns the values of a parser directive such as `# syntax=`, from the comments before the first instruction.
@@ -252,6 +258,18 @@ mod tests {
     fn finds_argument_names() {
         let text = "FROM busybox\narg ONE\n# ARG NOT\nARG TWO=2 THREE=\"x\" \\\n  FOUR\nRUN echo ARG FIVE\nENV SIX=$ONE\n";
         assert_eq!(Vec::from_iter(Dockerfile::parse(text, None).arguments), ["FOUR", "ONE", "THREE", "TWO"]);
+    }
+
+    #[test]
+    fn escape_directive_counts_only_at_the_top() {
+        for (header, expected) in [("# syntax=a", "A"), ("# A comment", "A B"), ("", "A B")] {
+            let text = format!("{header}\n# escape=`\nARG A\nRUN echo `\nARG B");
+            assert_eq!(
+                Vec::from_iter(Dockerfile::parse(&text, None).arguments).join(" "),
+                expected,
+                "{header}"
+            );
+        }
     }
 
     #[test]

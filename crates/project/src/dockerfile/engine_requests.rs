@@ -43,15 +43,27 @@ pub enum EngineRequest {
 /// # Errors
 /// The first request that the engine would make.
 pub fn check(text: &str, arguments: &BTreeMap<String, String>) -> Result<(), EngineRequest> {
-    let instructions = instructions(text);
+    // Check both readings of `# escape=`. Whether the engine honours it depends on the lines before it, on the
+    // frontend's version, and on whether a retry has blanked `# syntax=`.
+    let backtick = directives(text, "escape").any(|value| value == "`").then_some('`');
+    let escapes = backtick.into_iter().chain(['\\']);
+    let instructions: Vec<_> = escapes.flat_map(|escape| instructions(text, escape)).collect();
     // BuildKit also reads the frontend from a file that is a JSON object.
     let json = instructions.first().map(String::as_str).filter(|first| first.starts_with('{'));
     let argument = arguments.get(FRONTEND_ARGUMENT).map(String::as_str);
-    let mut frontends = directives(text, "syntax").chain(argument).chain(json);
-    if let Some(frontend) = frontends.find(|frontend| !is_match(DOCKERS_FRONTEND, frontend)) {
-        return Err(EngineRequest::Frontend(sanitize(frontend, MAX_QUOTED_CHARS)));
-    }
+    directives(text, "syntax").chain(argument).chain(json).try_for_each(check_frontend)?;
     instructions.iter().try_for_each(|instruction| check_instruction(instruction))
+}
+
+/// Checks the image of a frontend.
+///
+/// # Errors
+/// Fails for any frontend but Docker's.
+pub fn check_frontend(image: &str) -> Result<(), EngineRequest> {
+    if is_match(DOCKERS_FRONTEND, image) {
+        return Ok(());
+    }
+    Err(EngineRequest::Frontend(sanitize(image, MAX_QUOTED_CHARS)))
 }
 
 /// Checks one instruction.

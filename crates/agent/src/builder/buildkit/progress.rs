@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use temps_core::text::docker::DockerMessage;
-use temps_project::dockerfile::engine_requests;
+use temps_project::dockerfile::engine_requests::{self, EngineRequest};
 
 use super::super::log::BuildLog;
 use super::BuildRequest;
@@ -97,11 +97,7 @@ impl<'a> ProgressParser<'a> {
         // A preview's Dockerfile was checked before the build. The steps also show the `ONBUILD` instructions of
         // its base images, and the names of images with their arguments expanded.
         for step in message.steps.iter().filter(|_| self.is_preview) {
-            let image = referenced_image(&step.name).map(|image| format!("FROM {image}"));
-            // Old engines name a download by its URL.
-            let url = step.name.starts_with("http").then(|| format!("ADD {}", step.name));
-            let instruction = image.or(url).unwrap_or_else(|| step_instruction(&step.name).to_owned());
-            engine_requests::check_instruction(&instruction).map_err(|request| request.to_string())?;
+            check_preview_step(&step.name).map_err(|request| request.to_string())?;
         }
         for step in &message.steps {
             if let Some(image) =
@@ -159,6 +155,22 @@ impl<'a> ProgressParser<'a> {
     }
 }
 
+fn check_preview_step(name: &str) -> Result<(), EngineRequest> {
+    if let Some(frontend) = frontend(name) {
+        return engine_requests::check_frontend(frontend);
+    }
+    let image = referenced_image(name).map(|image| format!("FROM {image}"));
+    // Old engines name a download by its URL.
+    let url = name.starts_with("http").then(|| format!("ADD {name}"));
+    engine_requests::check_instruction(&image.or(url).unwrap_or_else(|| step_instruction(name).to_owned()))
+}
+
+/// Returns the frontend that a step fetches.
+fn frontend(name: &str) -> Option<&str> {
+    let image = step_instruction(name).strip_prefix(FRONTEND_PREFIX)?;
+    Some(image.strip_prefix("docker-image://").unwrap_or(image))
+}
+
 /// Strips the stage prefix from a step name: `[build 3/4] RUN make` becomes `RUN make`.
 fn step_instruction(name: &str) -> &str {
     let parts = name.strip_prefix('[').and_then(|rest| rest.split_once("] "));
@@ -167,9 +179,9 @@ fn step_instruction(name: &str) -> &str {
 
 /// Returns the image that a build step references, including references in `COPY --from` and `RUN --mount`.
 fn referenced_image(name: &str) -> Option<&str> {
-    ["FROM ", "load metadata for ", FRONTEND_PREFIX]
-        .iter()
-        .find_map(|prefix| step_instruction(name).strip_prefix(prefix))
+    let image =
+        ["FROM ", "load metadata for "].iter().find_map(|prefix| step_instruction(name).strip_prefix(prefix));
+    image.or_else(|| frontend(name))
 }
 
 /// Returns the base image or frontend that a step loads. Returns `None` unless the reference has a digest,
@@ -182,7 +194,16 @@ fn registry_image(name: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::step_instruction;
+    use super::{EngineRequest, check_preview_step, step_instruction};
+
+    #[test]
+    fn preview_may_fetch_only_dockers_frontend() {
+        for start in ["resolve image config for ", "resolve image config for docker-image://"] {
+            assert_eq!(check_preview_step(&format!("{start}docker.io/docker/dockerfile:1")), Ok(()));
+            let refusal = EngineRequest::Frontend("example.com/own:1".to_owned());
+            assert_eq!(check_preview_step(&format!("{start}example.com/own:1")), Err(refusal));
+        }
+    }
 
     #[test]
     fn extracts_instruction_from_step_name() {

@@ -19,6 +19,8 @@ fn finds_downloads_however_they_are_written() {
         ("ONBUILD ADD http://example.com/a /a", URL),
         ("AD\\\n# A comment\n\nD ht\\ \r\ntp://example.com/a /a", URL),
         ("\u{feff}# escape=`\nRUN echo \\\nADD `\n  http://example.com/a /a", URL),
+        ("# A comment\n# escape=`\nRUN echo `\nADD http://example.com/a /a", URL),
+        ("# syntax=docker/dockerfile:1\n# escape=`\nRUN echo `\nADD http://example.com/a /a", URL),
         ("RUN <<EOF\necho \\\nEOF\nADD http://example.com/a /a", URL),
         ("ADD <<EOF http://example.com/a /a/\ntext\nEOF", URL),
     ] {
