@@ -44,7 +44,7 @@ struct AccessPage {
 /// A user's or token's roles, formatted for the edit form.
 struct GrantInput {
     role: String,
-    /// For example `shop=deployer, blog=viewer`. Empty for all projects.
+    /// For example `shop=deployer, blog=viewer`. Empty for a cluster-wide role.
     projects: String,
 }
 
@@ -177,7 +177,7 @@ fn edited_roles(fields: &FormFields) -> Result<SetPersonRequest, Status> {
     let mut grant = parse_grant(fields)?;
     let mut request = SetPersonRequest::default();
     if grant.projects.is_empty() {
-        request.all_projects = !fields.get("was.projects").is_empty();
+        request.all_projects = true;
     } else {
         for entry in fields.list("was.projects") {
             let (project, role) = entry.split_once('=').unwrap_or_default();
@@ -194,11 +194,14 @@ fn edited_roles(fields: &FormFields) -> Result<SetPersonRequest, Status> {
 /// Parses the role fields of the form: either a cluster-wide role or a list of projects. Each project may
 /// have its own role.
 fn parse_grant(fields: &FormFields) -> Result<Grant, Status> {
-    let (role, text) = (fields.get("role"), fields.get("projects"));
-    if text.is_empty() {
+    let role = fields.get("role");
+    let invalid_argument = |reason: String| Err(Status::invalid_argument(reason));
+    if fields.is_set("all_projects") {
+        if !fields.get("projects").is_empty() {
+            return invalid_argument("either list projects or select \"All projects\", not both".to_owned());
+        }
         return Ok(Grant { role: role.to_owned(), projects: BTreeMap::new() });
     }
-    let invalid_argument = |reason: String| Err(Status::invalid_argument(reason));
     let mut projects = BTreeMap::new();
     for entry in fields.list("projects") {
         let (name, role) = entry.split_once('=').unwrap_or((entry.as_str(), role));
@@ -212,8 +215,8 @@ fn parse_grant(fields: &FormFields) -> Result<Grant, Status> {
         }
     }
     if projects.is_empty() {
-        return invalid_argument(format!(
-            "{text:?} contains no project name; leave the field empty to grant access to all projects"
+        return Err(Status::invalid_argument(
+            "no project is listed; list at least one, or select \"All projects\" for a role in the whole cluster",
         ));
     }
     Ok(Grant { role: String::new(), projects })

@@ -233,8 +233,13 @@ fn merge_grant(name: &str, stored: &Grant, request: &SetPersonRequest) -> ApiRes
     }
     projects.retain(|project, _| !removed.contains(project));
     if projects.is_empty() {
+        let (problem, alternative) = if removed.is_empty() {
+            ("has no project", "")
+        } else {
+            ("would have no project left", ". To end all access, disable or remove the user")
+        };
         return Err(Status::invalid_argument(format!(
-            "{name} would have no project left; disable or remove the user instead"
+            "{name} {problem}; add a project with --project, or give a role in the whole cluster with --role and --all-projects{alternative}"
         )));
     }
     Ok(Some(Grant::Projects(projects)))
@@ -357,4 +362,20 @@ pub(crate) async fn who_am_i(
     let node = context.node_name(&context.ledger.state());
     let proto::Grant { role, projects } = grant_view(&caller.grant);
     Ok(WhoAmIResponse { kind: caller.principal.kind().to_owned(), name: caller.name, role, projects, node })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BTreeMap, Grant, SetPersonRequest, merge_grant, proto};
+
+    #[test]
+    fn user_without_projects_gets_a_cluster_wide_role_only_on_request() {
+        let stored = Grant::Projects(BTreeMap::new());
+        let grant = Some(proto::Grant { role: "viewer".to_owned(), projects: BTreeMap::new() });
+        let request = SetPersonRequest { grant, ..SetPersonRequest::default() };
+        let error = merge_grant("ben", &stored, &request).unwrap_err();
+        assert!(error.message().ends_with("--role and --all-projects"), "{error}");
+        let request = SetPersonRequest { all_projects: true, ..request };
+        assert!(matches!(merge_grant("ben", &stored, &request), Ok(Some(Grant::Global(_)))));
+    }
 }

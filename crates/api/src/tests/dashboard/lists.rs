@@ -69,6 +69,8 @@ fn assert_not_contains(page: &str, texts: &[&str]) {
     }
 }
 
+const ALL_PROJECTS: (&str, &str) = ("all_projects", "on");
+
 #[tokio::test]
 async fn edits_user_permissions() {
     let cluster = Cluster::start(1).await;
@@ -94,7 +96,14 @@ async fn edits_user_permissions() {
         &user.submit_and_follow("/access/grant-person", &fields).await,
         &["updated: admin in shop."],
     );
-    let admin_fields = [("name", "bob"), ("role", "admin"), ("projects", ""), ("was.projects", "shop=admin")];
+    // An empty list does not stand for all projects.
+    let emptied = [("name", "bob"), ("role", "admin"), ("projects", ""), ("was.projects", "shop=admin")];
+    for path in ["/access/grant-person", "/access/add-person", "/access/create-token"] {
+        user.assert_rejected(path, &emptied, "no project is listed").await;
+    }
+    let both = [("name", "bob"), ("role", "admin"), ("projects", "shop"), ALL_PROJECTS];
+    user.assert_rejected("/access/grant-person", &both, "not both").await;
+    let admin_fields = [("name", "bob"), ("role", "admin"), ALL_PROJECTS];
     let page = user.submit_and_follow("/access/grant-person", &admin_fields).await;
     assert_contains(&page, &["User bob was updated: admin."]);
     assert_not_contains(&page, &["viewer in blog"]);
@@ -111,7 +120,7 @@ async fn edits_user_permissions() {
         ("shop=king", "unknown role &#34;king&#34;"),
         ("shop, shop=admin", "the project &#34;shop&#34; is listed twice"),
         ("=viewer", "use the format `shop=deployer, blog=viewer`"),
-        (",", "contains no project name"),
+        (",", "no project is listed"),
     ] {
         let fields = [("name", "bob"), ("role", "viewer"), ("projects", projects)];
         user.assert_rejected("/access/grant-person", &fields, expected_text).await;
@@ -125,7 +134,7 @@ async fn removing_a_user_names_their_tokens() {
     let cluster = Cluster::start(1).await;
     let user = DashboardUser::sign_in(&cluster).await;
     for name in ["bob", "eve"] {
-        user.submit("/access/add-person", &[("name", name), ("role", "admin")]).await;
+        user.submit("/access/add-person", &[("name", name), ("role", "admin"), ALL_PROJECTS]).await;
     }
     let ledger = &cluster.nodes[0].ledger;
     for (actor, name, ttl) in [
@@ -140,7 +149,7 @@ async fn removing_a_user_names_their_tokens() {
         ledger.propose(Proposal { key: None, actor: actor.to_owned(), command }).await.unwrap();
     }
     ledger.advance_clock(10);
-    user.submit("/access/create-token", &[("name", "mine"), ("role", "viewer")]).await;
+    user.submit("/access/create-token", &[("name", "mine"), ("role", "viewer"), ALL_PROJECTS]).await;
     let page = user.submit_and_follow("/access/remove-person", &[("name", "bob")]).await;
     assert_contains(&page, &["still work: laptop, ci.", "no known creator: admin, ops.", "<td>bob</td>"]);
 
@@ -162,7 +171,7 @@ async fn shows_account_status_and_token_expiry() {
     cluster.create_project("shop").await;
     let user = DashboardUser::sign_in(&cluster).await;
     for (name, ttl) in [("bob", "1ms"), ("eve", "2h")] {
-        let fields = [("name", name), ("role", "viewer"), ("ttl", ttl)];
+        let fields = [("name", name), ("role", "viewer"), ("ttl", ttl), ALL_PROJECTS];
         assert_eq!(user.submit("/access/add-person", &fields).await.status, 200);
     }
     let fields = [("name", "ci"), ("role", "deployer"), ("projects", "shop"), ("expires", "12h")];
@@ -180,7 +189,7 @@ async fn shows_account_status_and_token_expiry() {
         ("4000d", "up to 3650d"),
         ("soon", "&#34;soon&#34; is not a duration"),
     ] {
-        let fields = [("name", "cd"), ("role", "viewer"), ("expires", expires)];
+        let fields = [("name", "cd"), ("role", "viewer"), ("expires", expires), ALL_PROJECTS];
         user.assert_rejected("/access/create-token", &fields, expected_text).await;
     }
 }
