@@ -108,8 +108,7 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
         comparison.harms = change.harms();
     }
     if !trial.no_change {
-        let previous = environment.and_then(|e| newest_release(state, e));
-        comparison.harms.extend(harm::covered_code(request, previous.as_deref(), &trial.release));
+        comparison.harms.extend(harm::covered_code(state, request, &trial.release));
     }
     Ok(Prepared { command, comparison: Ok(comparison) })
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Deploy, Intent, Request};
+use super::{Deploy, Intent, Request, newest_release};
 use crate::container_data::{self, is_disposable, is_within};
 use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source, UnsavedData};
 use crate::nodes::outage;
@@ -300,8 +300,9 @@ impl Change<'_> {
     }
 }
 
-/// Finds volumes that would hide the code of a built image. `previous` has had its own accepted.
-pub(super) fn covered_code(request: &Request, previous: Option<&Release>, to: &Release) -> Vec<Harm> {
+/// Finds volumes that would hide the code of a built image. Those of the environment's newest release are already
+/// accepted, and for a preview also those of production.
+pub(super) fn covered_code(state: &ClusterState, request: &Request, to: &Release) -> Vec<Harm> {
     let findings = |release: &Release| -> Vec<Finding> {
         let origin = release.spec.origin.as_ref().filter(|_| matches!(release.source, Source::Build { .. }));
         let Some(code) = origin.and_then(|origin| origin.code_directory.as_ref()) else { return Vec::new() };
@@ -317,7 +318,10 @@ pub(super) fn covered_code(request: &Request, previous: Option<&Release>, to: &R
     if matches!(request.intent, Intent::Rollback { .. }) {
         return Vec::new();
     }
-    let known = previous.map(findings).unwrap_or_default();
+    let production = to.spec.preview.is_some().then_some(outage::PRODUCTION);
+    let names = production.into_iter().chain([request.environment.as_str()]);
+    let releases = names.filter_map(|name| newest_release(state, state.environment(&request.project, name)?));
+    let known: Vec<_> = releases.flat_map(|release| findings(&release)).collect();
     let new = findings(to).into_iter().filter(|(name, _)| known.iter().all(|(other, _)| other != name));
     new.map(|finding| Harm::new(finding, &request.accepted)).collect()
 }

@@ -1,11 +1,12 @@
 //! What the cluster does with the facts about a Dockerfile.
 
 use temps_core::command::{Command, NewSecret, SecretsChange};
-use temps_core::model::{NodeId, Origin, Redacted, SecretForm, Source, Spec};
-use temps_core::releasing::{Deploy, GivenSettings, Intent};
+use temps_core::model::{NodeId, Origin, PreviewRules, Redacted, SecretForm, Source, Spec};
+use temps_core::previews::adapt_spec;
+use temps_core::releasing::{Deploy, GivenSettings, Intent, Request, prepare};
 
 use super::values::RESTART;
-use super::with;
+use super::{request, with};
 use crate::world::World;
 
 fn code_with_volume(path: &str) -> Spec {
@@ -38,6 +39,20 @@ fn volume_over_the_code_is_refused_until_it_is_accepted_once() {
     // A release from before the check has accepted nothing.
     let mut world = World::after([Spec { origin: None, ..code_with_volume("/srv/app") }]);
     assert_eq!(world.harms_of(code_with_volume("/srv/app")), ["cover-code:data"]);
+}
+
+#[test]
+fn preview_may_cover_the_code_if_production_does() {
+    let harms_of_preview = |world: &mut World| {
+        let mut spec = code_with_volume("/srv/app");
+        adapt_spec(&mut spec, PreviewRules { branch: "fix".to_owned(), limit: 2, ..PreviewRules::default() });
+        let intent = world.new_code(GivenSettings::Written(spec));
+        let request = Request { environment: "fix".to_owned(), ..request(intent, &[]) };
+        let harms = prepare(&world.state, "sim", &request).unwrap().comparison.unwrap().harms;
+        Vec::from_iter(harms.into_iter().map(|harm| harm.name))
+    };
+    assert_eq!(harms_of_preview(&mut World::after([code_with_volume("/data")])), ["cover-code:data"]);
+    assert!(harms_of_preview(&mut World::after([code_with_volume("/srv/app")])).is_empty());
 }
 
 #[test]
