@@ -3,7 +3,9 @@
 //! A release does not record which of its variables are secrets. A variable therefore counts as one unless
 //! `temps.toml` or the environment has the same value as an ordinary variable.
 
-use temps_core::model::{BackupTarget, ClusterState, Environment, Instance, Redacted, Release, Variables};
+use temps_core::model::{
+    BackupTarget, ClusterState, Environment, Instance, PREVIEW_ENVIRONMENT, Redacted, Release, Variables,
+};
 use temps_core::previews::config_layers;
 use temps_core::workload::Workload;
 
@@ -47,7 +49,7 @@ pub(super) fn of_release(state: &ClusterState, instance: &Instance) -> Vec<Redac
 pub(super) fn current(state: &ClusterState, instance: &Instance) -> Vec<Redacted> {
     let Some(environment) = state.environments.get(&instance.environment) else { return Vec::new() };
     let Some(database) = Workload::of(state, environment).database() else {
-        return environment.secrets.values().map(|secret| secret.value.clone()).collect();
+        return own_and_inherited(state, environment);
     };
     let mut secrets = database.passwords();
     for destination in state.backup_destinations.values() {
@@ -58,7 +60,63 @@ pub(super) fn current(state: &ClusterState, instance: &Instance) -> Vec<Redacted
     secrets
 }
 
+/// Does not use [`layers`], because a log can outlive its release.
+fn own_and_inherited(state: &ClusterState, environment: &Environment) -> Vec<Redacted> {
+    let project = state.project_of_environment(environment.id).filter(|_| environment.preview.is_some());
+    let parent = project.and_then(|project| state.environment(project, PREVIEW_ENVIRONMENT));
+    let secrets = parent.into_iter().chain([environment]).flat_map(|layer| layer.secrets.values());
+    secrets.map(|secret| secret.value.clone()).collect()
+}
+
 fn layers<'a>(state: &'a ClusterState, release: &Release) -> Vec<&'a Environment> {
     let project = state.project_of_environment(release.environment).unwrap_or_default();
     config_layers(state, project, state.environments.get(&release.environment), &release.spec)
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_core::apply::apply;
+    use temps_core::command::{Command, Entry, LOG_FORMAT, NewSecret, SecretsChange};
+    use temps_core::model::{ClusterState, Preview, Redacted, SecretForm};
+
+    use super::own_and_inherited;
+
+    fn set_secret(environment: &str) -> Command {
+        let secret = NewSecret { value: Redacted(format!("of {environment}")), form: SecretForm::Variable };
+        Command::SetSecrets(SecretsChange {
+            project: "shop".to_owned(),
+            environment: environment.to_owned(),
+            set: [("KEY".to_owned(), secret)].into(),
+            remove: Vec::new(),
+            retire: Vec::new(),
+            withdraw: Vec::new(),
+        })
+    }
+
+    #[test]
+    fn only_a_preview_inherits_secrets() {
+        let commands = [
+            Command::Init { domain: "localhost".to_owned(), token_hash: "00".to_owned() },
+            Command::CreateProject { name: "shop".to_owned() },
+            set_secret("preview"),
+            set_secret("production"),
+        ];
+        let mut state = ClusterState::default();
+        for (command, index) in commands.into_iter().zip(1..) {
+            let entry = Entry {
+                version: LOG_FORMAT,
+                clock: 0,
+                wall_time: 0,
+                key: None,
+                actor: String::new(),
+                command,
+            };
+            apply(&mut state, index, &entry).result().expect("a valid command");
+        }
+        let mut environment = state.environment("shop", "production").unwrap().clone();
+        let [inherited, own] = ["of preview", "of production"].map(|value| Redacted(value.to_owned()));
+        assert_eq!(own_and_inherited(&state, &environment), std::slice::from_ref(&own));
+        environment.preview = Some(Preview::default());
+        assert_eq!(own_and_inherited(&state, &environment), [inherited, own]);
+    }
 }
