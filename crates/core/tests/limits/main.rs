@@ -154,6 +154,7 @@ proptest! {
             }
         }
         let mut cluster = prepare("deploy.spec.placement.require", MAX_NAMES);
+        cluster.send(json!({ "create_project": { "name": "shop" } })).unwrap();
         cluster.send(request("set_secrets.set", MAX_NAMES)).unwrap();
         run_lifecycle(&mut cluster, deploy);
         eprintln!("{:?}", cluster.costs);

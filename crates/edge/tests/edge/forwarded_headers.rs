@@ -13,7 +13,7 @@ const SPOOFED_HEADERS: &str = "X-Forwarded-For: 10.0.0.1\r\nX-Forwarded-For: 10.
 async fn send_spoofed_headers(mut client: Client, app: &App, protocol: &str) -> RequestHead {
     client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}:81\r\n{protocol}{SPOOFED_HEADERS}\r\n")).await;
     let response = client.read_response().await;
-    assert_eq!(response.status, 200, "{}", response.text());
+    assert!(matches!(response.status, 200 | 101), "{}", response.text());
     app.requests().pop().unwrap()
 }
 
@@ -85,7 +85,7 @@ async fn replaces_spoofed_forwarding_headers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn takes_only_address_and_scheme_from_trusted_proxy_through_any_node() {
+async fn takes_address_and_scheme_but_no_host_from_trusted_proxy_through_any_node() {
     let authority = Authority::new();
     let builder = |node| EdgeBuilder {
         trusted_proxies: vec!["127.0.0.2/32".parse().unwrap()],

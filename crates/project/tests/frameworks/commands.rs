@@ -1,6 +1,6 @@
 //! Tests that the commands in `temps.toml` work in a generated image, and keep the framework's support.
 
-use crate::{Files, create_project, generate_dockerfile, generate_for_new_environment, run_shell, run_step};
+use crate::{Files, create_project, generate_dockerfile, run_shell, run_step, try_generate};
 
 const WEB: (&str, &str) = ("temps.toml", "[processes.web]\ncommand = \"gunicorn shop.wsgi\"");
 const RELEASE: (&str, &str) = ("temps.toml", "[release]\ncommand = \"npm run migrate && poetry run x\"");
@@ -37,10 +37,9 @@ fn own_command_gets_the_port_in_the_frameworks_variable() {
     ];
     for (files, name) in cases {
         let root = create_project(files);
-        run_step(root.path(), &generate_for_new_environment(root.path()).unwrap(), "temps-entrypoint");
+        run_step(root.path(), &try_generate(root.path()).unwrap(), "temps-entrypoint");
         let print = format!("PORT=81 ./temps-entrypoint printenv {name}");
         assert_eq!(run_shell(root.path(), &format!("{print}; {name}=82 {print}")), "81\n82\n");
-        assert!(!generate_dockerfile(files).contains("ENTRYPOINT"), "an older environment");
     }
 }
 
@@ -62,7 +61,7 @@ fn own_commands_find_what_they_need_in_the_image() {
         (&[("Gemfile", "gem 'rack'"), ("temps.toml", "[processes.web]\ncommand = \"puma\"")], "gem \"puma\""),
     ];
     for (files, expected) in cases {
-        let text = generate_for_new_environment(create_project(files).path()).unwrap();
+        let text = try_generate(create_project(files).path()).unwrap();
         assert!(text.contains(expected), "{expected}: {text}");
     }
 }

@@ -47,8 +47,7 @@ fn generate_dockerfile(files: Files<'_>) -> String {
     }
 }
 
-/// Returns the Dockerfile for an environment that has the newest defaults.
-fn generate_for_new_environment(root: &Path) -> Result<String, ProjectError> {
+fn try_generate(root: &Path) -> Result<String, ProjectError> {
     let directory = Directory::local(root);
     let mut file = file::load(&directory, "production").unwrap();
     file.apply_overload_defaults();

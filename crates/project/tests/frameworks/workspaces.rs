@@ -3,8 +3,7 @@
 use tempfile::TempDir;
 
 use crate::{
-    Files, create_project, find_run_command, generate_dockerfile, generate_for_new_environment, run_shell,
-    run_step,
+    Files, create_project, find_run_command, generate_dockerfile, run_shell, run_step, try_generate,
 };
 
 const MEMBER: (&str, &str) = ("temps.toml", "[build]\nmember = \"apps/web\"");
@@ -26,7 +25,7 @@ fn create_workspace(files: Files<'_>) -> TempDir {
 #[test]
 fn member_is_built_after_its_dependencies_and_without_the_others() {
     let root = create_workspace(&[MEMBER]);
-    let text = generate_for_new_environment(root.path()).unwrap();
+    let text = try_generate(root.path()).unwrap();
     let build = find_run_command(&text, "run build").replace("/var/cache/", "./");
     assert_eq!(run_shell(root.path(), &format!("npm() {{ basename $PWD; }}; {build}")), "util\nui\nweb\n");
     assert!(text.contains("cd apps/web && exec next start") && !text.contains("WORKDIR /app/"), "{text}");
@@ -35,7 +34,7 @@ fn member_is_built_after_its_dependencies_and_without_the_others() {
 #[test]
 fn member_gets_the_next_inputs_however_it_is_started() {
     for settings in [MEMBER, ("temps.toml", "[processes.web]\ncommand = \"cd apps/web && npm start\"")] {
-        let new = generate_for_new_environment(create_workspace(&[settings]).path()).unwrap();
+        let new = try_generate(create_workspace(&[settings]).path()).unwrap();
         for text in [new, generate_dockerfile(&[&WORKSPACE[..], &[settings]].concat())] {
             assert!(
                 text.contains("id=NEXT_SERVER_ACTIONS") && text.contains("ENV NEXT_DEPLOYMENT_ID"),
@@ -52,7 +51,7 @@ fn member_starts_without_turborepo() {
         "package.json",
         r#"{"workspaces":[],"scripts":{"start":"turbo start --filter=web"}}"#,
     )]);
-    assert!(generate_for_new_environment(root.path()).unwrap().contains("cd apps/web && exec next start"));
+    assert!(try_generate(root.path()).unwrap().contains("cd apps/web && exec next start"));
 }
 
 #[test]
@@ -64,7 +63,7 @@ fn member_with_a_standalone_server_gets_its_assets() {
         ("apps/web/.next/standalone/apps/web/.next/BUILD_ID", ""),
         ("apps/web/.next/static/a.css", "style"),
     ]);
-    run_step(root.path(), &generate_for_new_environment(root.path()).unwrap(), "cp -RT");
+    run_step(root.path(), &try_generate(root.path()).unwrap(), "cp -RT");
     let read = "cd apps/web/.next/standalone && cat server.js apps/web/.next/static/a.css";
     assert_eq!(run_shell(root.path(), read), "server style");
 }
@@ -78,7 +77,7 @@ fn member_that_is_missing_or_unusable_is_refused_with_advice() {
         (&[("go.mod", ""), ("temps.toml", "[build]\nmember = \"cmd/a\"")], "`output`"),
     ];
     for (files, advice) in cases {
-        let error = generate_for_new_environment(create_workspace(files).path()).unwrap_err();
+        let error = try_generate(create_workspace(files).path()).unwrap_err();
         assert!(error.help.concat().contains(advice), "{error:?}");
     }
 }
@@ -94,7 +93,7 @@ fn member_that_writes_ignored_files_of_a_python_server_is_built() {
             ("apps/web/vite.config.ts", "outDir: '../../shop/pages'"),
             (".gitignore", ignored),
         ]);
-        let text = generate_for_new_environment(root.path()).unwrap();
+        let text = try_generate(root.path()).unwrap();
         assert_eq!(text.contains("(cd apps/web && bun run build)"), is_built, "{text}");
     }
 }
@@ -106,6 +105,6 @@ fn member_takes_precedence_over_the_manual_at_the_root() {
         ("docs/.vitepress/config.ts", ""),
         ("apps/web/package.json", r#"{"scripts":{"start":"node a.js","i18n":"lingui compile"}}"#),
     ]);
-    let text = generate_for_new_environment(root.path()).unwrap();
+    let text = try_generate(root.path()).unwrap();
     assert!(text.contains("cd apps/web && npm run i18n") && !text.contains("nginx"), "{text}");
 }

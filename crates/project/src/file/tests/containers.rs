@@ -278,6 +278,7 @@ fn container_settings_round_trip() {
     file.project = Some("my-app".to_owned());
     file.sets_health_path = true;
     file.sets_overlap_drains = true;
+    file.environments.clear();
     assert_eq!(parse_ok(&rendered_toml, "production"), file, "{rendered_toml}");
 }
 
