@@ -5,6 +5,7 @@ use std::io::Write;
 use temps_identity::token::ApiToken;
 use temps_wire::client::{Client, ClientError};
 use temps_wire::proto::{ListNodesRequest, Node};
+use temps_wire::wording::harms;
 
 use crate::exit::{Code, Failure};
 
@@ -41,7 +42,11 @@ impl From<ClientError> for Failure {
                 Failure::new(Code::Forbidden, message).help("log in again with `temps login`")
             }
             ClientError::Forbidden { .. } => Failure::new(Code::Forbidden, message),
-            ClientError::Conflict { .. } => Failure::new(Code::Conflict, message),
+            ClientError::Conflict { .. } => match harms::split_refusal(&message) {
+                Some((reason, names)) => Failure::new(Code::Conflict, reason.to_owned())
+                    .help(format!("to do it on purpose, add  --accept {names}")),
+                None => Failure::new(Code::Conflict, message),
+            },
             ClientError::NotFound { .. } | ClientError::Invalid { .. } | ClientError::Unsupported { .. } | ClientError::Other { .. } => {
                 Failure::other(message)
             }
@@ -54,6 +59,14 @@ mod tests {
     use temps_wire::client::ClientError;
 
     use crate::exit::{Code, Failure};
+
+    #[test]
+    fn refusal_of_a_harm_names_only_the_flag() {
+        let message = temps_wire::wording::harms::refusal("nothing was changed.", &["abandon:nas", "stop"]);
+        let failure = Failure::from(ClientError::Conflict { message });
+        assert_eq!((failure.code, failure.message.as_str()), (Code::Conflict, "nothing was changed."));
+        assert_eq!(failure.help, ["to do it on purpose, add  --accept abandon:nas,stop"]);
+    }
 
     #[test]
     fn client_errors_map_to_exit_codes() {

@@ -7,6 +7,7 @@ pub mod commit;
 pub mod databases;
 pub mod failure;
 pub mod failure_log;
+pub mod harms;
 pub mod jobs;
 pub mod machine;
 pub mod responses;

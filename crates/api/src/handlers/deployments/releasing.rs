@@ -5,6 +5,7 @@ use temps_core::command::{Outcome, Receipt, Rejection};
 use temps_core::model::{Commit, DeploymentId, Release, RotatedSecrets};
 use temps_core::releasing::{Comparison, Deploy, GivenSettings, Harm, Intent, Prepared, Request, prepare};
 use temps_wire::proto::{self, Accepted, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest};
+use temps_wire::wording;
 use tonic::Status;
 
 use super::{bundles, comparison, images, rebuild};
@@ -142,11 +143,7 @@ async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> Api
 
 pub(crate) fn refusal(harms: &[Harm]) -> Option<Status> {
     let names: Vec<_> = harms.iter().map(|harm| harm.name.as_str()).collect();
-    Some(Status::already_exists(truncate_message(format!(
-        "{} To do it on purpose, send \"accept\": {names:?}, or add `--accept {}` in temps 0.18 or later",
-        Harm::refusal(harms)?,
-        names.join(",")
-    ))))
+    Some(Status::already_exists(truncate_message(wording::harms::refusal(&Harm::refusal(harms)?, &names))))
 }
 
 fn respond(
