@@ -1,5 +1,7 @@
 //! Converts the command-line flags that describe a backup destination into a [`BackupTarget`].
 
+use std::path::Path;
+
 use temps_core::model::{BackupTarget, Redacted};
 use url::Url;
 
@@ -25,7 +27,8 @@ impl<'a> Location<'a> {
         let or = |given: &'a str, stored: &'a str| if given.is_empty() { stored } else { given };
         let to = or(self.to, stored_to);
         let BackupTarget::Bucket { endpoint, region, access_key, secret_key, .. } = stored else {
-            return Self { to, ..self };
+            // Keep the stored spelling, so that a trailing slash does not count as a move.
+            return Self { to: if Path::new(to) == Path::new(stored_to) { stored_to } else { to }, ..self };
         };
         // Amazon's endpoint follows from the region.
         let explicit_endpoint = if *endpoint == amazon_endpoint(region) { "" } else { endpoint.as_str() };
@@ -95,4 +98,25 @@ pub fn without_bucket_in_endpoint(target: &BackupTarget) -> Option<BackupTarget>
     *endpoint = url.origin().ascii_serialization();
     *prefix = format!("{bucket}/{prefix}").trim_end_matches('/').to_owned();
     Some(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_core::model::BackupTarget;
+
+    use super::Location;
+
+    #[test]
+    fn another_spelling_of_the_stored_directory_is_no_move() {
+        for (stored_to, to, is_same) in [
+            ("/mnt/nas", "/mnt/nas/", true),
+            ("/mnt/nas/", "/mnt//nas", true),
+            ("/mnt/nas", "/mnt/nas2", false),
+        ] {
+            let stored = BackupTarget::Directory { path: stored_to.to_owned() };
+            let given = Location { to, endpoint: "", region: "", access_key: "", secret_key: "" };
+            let target = given.or(&stored, stored_to).parse().unwrap();
+            assert_eq!(target.has_same_location(&stored), is_same, "{to}");
+        }
+    }
 }

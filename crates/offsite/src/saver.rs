@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -247,8 +248,12 @@ impl DestinationTask {
             return Ok(());
         }
         // Several destinations can point to the same location, so keep the images of all of them.
-        let sharing =
-            state.backup_destinations.values().filter(|other| other.target.has_same_location(&own.target));
+        let sharing = state.backup_destinations.values().filter(|other| match (&other.target, &own.target) {
+            (BackupTarget::Directory { path }, BackupTarget::Directory { path: own }) => {
+                Path::new(path) == Path::new(own)
+            }
+            (other, own) => other.has_same_location(own),
+        });
         let unused = pass.unused_objects(sharing.flat_map(|other| other.images.saved.keys()), wall_clock());
         for name in unused {
             self.confirm_leadership().await?;
