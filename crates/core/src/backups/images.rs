@@ -114,6 +114,31 @@ pub(crate) fn are_saved_in(state: &ClusterState, environment: &Environment, dest
             .all(|(_, release)| release.artifact.as_ref().is_some_and(|a| saved.contains_key(&a.digest)))
 }
 
+/// Returns the destinations that protect an environment's images. A former destination does not count, because
+/// its images expire. Nor does one that fails, because it may have lost what it is recorded to have.
+pub(crate) fn protectors<'a>(
+    state: &'a ClusterState,
+    environment: &'a Environment,
+) -> impl Iterator<Item = String> {
+    destinations_of(state, environment).into_iter().filter(move |name| {
+        state.backup_destinations.get(name).is_some_and(|destination| destination.images.failure.is_none())
+            && are_saved_in(state, environment, name)
+    })
+}
+
+/// Whether a destination has images of an environment that no other destination protects.
+pub(crate) fn depend_on(state: &ClusterState, destination: &str) -> bool {
+    let Some(record) = state.backup_destinations.get(destination) else { return false };
+    let is_saved = |release: &Release| {
+        release.artifact.as_ref().is_some_and(|a| record.images.saved.contains_key(&a.digest))
+    };
+    state.environments.values().any(|environment| {
+        is_recoverable(state, environment)
+            && releases_of(state, environment).any(is_saved)
+            && protectors(state, environment).all(|name| name == destination)
+    })
+}
+
 /// Whether a destination lacks a needed image that is available on a running node.
 pub(crate) fn is_any_missing(state: &ClusterState, destination: &str) -> bool {
     let Some(record) = state.backup_destinations.get(destination) else { return false };

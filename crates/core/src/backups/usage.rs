@@ -1,6 +1,6 @@
 //! Finds what depends on a backup destination, so that it is not removed or pointed elsewhere by accident.
 
-use super::{is_application, is_stored_in};
+use super::{images, is_application, is_stored_in};
 use crate::model::{ClusterState, VolumeSet};
 use crate::releasing::Harm;
 use crate::volumes;
@@ -41,7 +41,7 @@ fn users(state: &ClusterState, name: &str) -> Vec<String> {
     let removed = crate::databases::removed::all(state)
         .filter(|removed| removed.database.settings.destination.as_deref() == Some(name));
     (is_only_backup.then(|| "the cluster's settings and secrets".to_owned()).into_iter())
-        .chain(destination.is_default.then(|| "the images".to_owned()))
+        .chain((destination.is_default || images::depend_on(state, name)).then(|| "the images".to_owned()))
         .chain(volumes.map(|set| format!("the volumes of {} ({})", set.project, set.environment)))
         .chain(recovered.map(|database| format!("the database {} before its recovery", database.name)))
         .chain(removed.map(|removed| format!("the removed database {}", removed.reference())))
