@@ -94,7 +94,7 @@ fn never_prints_variable_values(cluster: &mut Cluster) -> Result {
     }
     cluster.heal()?;
     check_eq!(scanner.0, Vec::<String>::new(), "the variable's value leaked");
-    cluster.cli().text(&["secrets", "rm", "-p", "hello", "DB_PASSWORD"])?;
+    cluster.cli().text(&["secrets", "rm", "-p", "hello", "DB_PASSWORD", "-y"])?;
     cluster.cli().text(&["env", "unset", "-p", "hello", "TYPED"]).map(drop)
 }
 

@@ -23,7 +23,15 @@ impl Console {
             Err(error @ ClientError::NotFound { .. }) => error,
             result => return Ok(result?),
         };
-        let declared = names_in(&Directory::local(&self.cwd));
+        let directory = Directory::local(&self.cwd);
+        // An invalid file is the cause, unless it belongs to another project.
+        if let Err(invalid) = file::load(&directory, file::PRODUCTION)
+            && !matches!(invalid, file::FileError::Missing { .. })
+            && file::project_name(&directory).is_none_or(|name| name == project)
+        {
+            return Err(Failure::usage(invalid));
+        }
+        let declared = names_in(&directory);
         let environments =
             || BUILT_IN_ENVIRONMENTS.into_iter().chain(declared.environments.iter().map(String::as_str));
         if declared.project == project

@@ -271,7 +271,7 @@ async fn update(console: &mut Console, target: &Target, changes: Changes) -> Res
             .screen
             .note("Remove a secret with `temps secrets rm`, and an entry of [env] in temps.toml itself.");
     }
-    if !names.is_empty() || !removed.is_empty() {
+    if !no_change && (!names.is_empty() || !removed.is_empty()) {
         console.screen.note("The change takes effect with the next deployment.");
         console
             .screen

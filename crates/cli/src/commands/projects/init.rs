@@ -13,6 +13,7 @@ use temps_project::init::{InitOptions, draft};
 use temps_project::needs::{self, Certainty, Need, NeedsInput, Remedy, waiting};
 use temps_project::{Directory, context, import, names, text_file};
 
+use super::declared;
 use super::import::write_file;
 use crate::commands::needs::Application;
 use crate::commands::{Console, no_project_error};
@@ -126,6 +127,9 @@ pub(in crate::commands) async fn run(console: &mut Console, args: &InitArgs) -> 
         console.screen.warn(&format!("still missing: {names}; the steps are listed above"));
     }
     let mut arguments = args.shown_directory();
+    if file::project_name(&directory).as_ref() != Some(&project) {
+        arguments.push_str(&format!(" -p {project}"));
+    }
     arguments.extend(args.environment.as_ref().map(|name| format!(" -e {name}")));
     let waits = |remedy: &Remedy| matches!(remedy, Remedy::Setting(line) if matches!(line.certainty, Certainty::Waiting(_)));
     let mut steps = setup.unmet.iter().flat_map(|need| &need.remedies);
@@ -267,8 +271,8 @@ async fn load(
     })
 }
 
-/// Creates the missing databases and variables in the cluster. Then uncomments the settings in `temps.toml`
-/// that depend on those variables.
+/// Creates the environment and its missing databases and variables. Then uncomments the settings in
+/// `temps.toml` that depend on those variables.
 async fn provide(
     console: &mut Console,
     args: &InitArgs,
@@ -279,6 +283,9 @@ async fn provide(
     if setup.unmet.iter().flat_map(|need| &need.remedies).any(provision::is_in_cluster) {
         let mode = if args.interactive { ConfirmMode::Prompt } else { ConfirmMode::AssumeYes };
         setup.variables = provision::run(console, directory, application, setup, mode).await?;
+    } else {
+        let target = (application.project, application.environment);
+        declared::create(&console.client()?, target, declared::names_in(directory)).await?;
     }
     let text = text_file::read_from_dir(directory, NAME, file::MAX_BYTES)
         .map_err(|error| Failure::other(format!("{}: {error}", escape(&args.shown_path()))))?;

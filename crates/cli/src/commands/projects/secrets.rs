@@ -8,7 +8,7 @@ use serde_json::json;
 use temps_core::version::{FORMAT_0_17, REFS_FORMAT};
 use temps_project::{names, text_file};
 use temps_wire::client::Api;
-use temps_wire::proto::{ListSecretsRequest, NewSecret, SetSecretsRequest};
+use temps_wire::proto::{ListSecretsRequest, NewSecret, RestartRequest, SetSecretsRequest};
 
 use super::env;
 use crate::commands::{Console, versions};
@@ -50,21 +50,27 @@ pub enum SecretsCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Remove secrets, starting with the next deployment; until then, `withdraw` brings them back
-    #[command(visible_alias = "remove")]
-    #[command(arg = ConfirmArgs::ignored())]
+    /// Remove secrets, starting with the next deployment
+    #[command(
+        visible_alias = "remove",
+        after_help = "Until the next deployment, `temps secrets withdraw` brings back the value that the live release has. Any other\n\
+        value is lost at once, so the command asks first."
+    )]
     Rm {
         /// Names of the secrets
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
         #[command(flatten)]
         target: Target,
+        #[command(flatten)]
+        consent: ConfirmArgs,
     },
     /// Undo a change or the removal of a secret that has not been deployed yet
     #[command(
         after_help = "The secret gets the value with which the live release runs, or is removed if that release has none. Use this\n\
         when a deployment has failed because the new value is wrong, or after `temps secrets rm` of the wrong secret."
     )]
+    #[command(arg = ConfirmArgs::ignored())]
     Withdraw {
         /// Names of the secrets
         #[arg(required = true, value_name = "NAME")]
@@ -108,7 +114,8 @@ pub(in crate::commands) async fn run(
                 .await
         }
         SecretsCommand::List { target } => list(console, &target).await,
-        SecretsCommand::Rm { names, target } => {
+        SecretsCommand::Rm { names, target, consent } => {
+            confirm_loss(console, &target, &names, consent).await?;
             let summary = format!("Removed {}", escape(&names.join(", ")));
             update(console, &target, SetSecretsRequest { remove: names, ..Default::default() }, &summary)
                 .await
@@ -225,6 +232,44 @@ fn subject(request: &SetSecretsRequest) -> String {
     format!("{} ({})", request.project, request.environment)
 }
 
+/// Splits `names` into those that are secrets of the target environment and those that are not.
+async fn partition_stored(
+    console: &Console,
+    target: &Target,
+    names: &[String],
+) -> Result<(Vec<String>, Vec<String>), Failure> {
+    let request =
+        ListSecretsRequest { project: console.project(target)?, environment: console.environment(target)? };
+    let stored = console.client()?.send(&request, Api::list_secrets).await?.secrets;
+    Ok(names.iter().cloned().partition(|name| stored.iter().any(|secret| secret.name == *name)))
+}
+
+/// Asks before secrets are removed, unless the live release is known to have their values.
+async fn confirm_loss(
+    console: &mut Console,
+    target: &Target,
+    names: &[String],
+    consent: ConfirmArgs,
+) -> Result<(), Failure> {
+    let (mut lost, _) = partition_stored(console, target, names).await?;
+    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let request = RestartRequest { project, environment, ..Default::default() };
+    // A restart would change exactly the values that the live release lacks. Without a release, it is refused.
+    if let Ok(comparison) = console.client()?.send(&request, Api::compare_restart).await {
+        lost.retain(|name| comparison.values.iter().any(|value| value.name == *name));
+    }
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let question = format!(
+        "`temps secrets withdraw` cannot bring back a value that is not live. Delete {} from {} ({}) for good?",
+        lost.join(", "),
+        request.project,
+        request.environment
+    );
+    console.screen.confirm(&escape(&question), console.settings.confirm_mode(consent))
+}
+
 async fn withdraw_secrets(
     console: &mut Console,
     target: &Target,
@@ -233,19 +278,26 @@ async fn withdraw_secrets(
     versions::require(console, FORMAT_0_17, "`secrets withdraw`").await?;
     let changes = SetSecretsRequest { withdraw: names, ..Default::default() };
     let (request, no_change) = send_changes(console, target, changes).await?;
+    let (restored, removed) = partition_stored(console, target, &request.withdraw).await?;
+    let subject = subject(&request);
     if console.screen.is_json() {
-        console.screen.print_json(&json!({ "withdrawn": request.withdraw, "no_change": no_change }))?;
+        let value = json!({ "withdrawn": request.withdraw, "removed": removed, "no_change": no_change });
+        console.screen.print_json(&value)?;
     } else if no_change {
-        console.screen.print(&format!(
-            "Nothing changed: the live release of {} has these values.",
-            subject(&request)
-        ))?;
+        console.screen.print(&format!("Nothing changed: the live release of {subject} has these values."))?;
     } else {
-        let names = escape(&request.withdraw.join(", "));
-        console.screen.print(&format!(
-            "Withdrew the change of {names} in {}. The next deployment runs with what the live release has.",
-            subject(&request)
-        ))?;
+        if !restored.is_empty() {
+            console.screen.print(&format!(
+                "Withdrew the change of {} in {subject}. The next deployment runs with what the live release has.",
+                escape(&restored.join(", "))
+            ))?;
+        }
+        if !removed.is_empty() {
+            console.screen.print(&format!(
+                "Removed {} from {subject}, because the live release has no such secret of its own.",
+                escape(&removed.join(", "))
+            ))?;
+        }
     }
     Ok(Code::Success)
 }

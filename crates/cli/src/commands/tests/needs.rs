@@ -109,3 +109,14 @@ async fn init_provides_nothing_for_an_image_that_no_node_can_run() {
     assert_eq!(user.run("init shop --provision").await.code, 6);
     assert_eq!(secrets(&user), []);
 }
+
+#[tokio::test]
+async fn init_advises_deploying_the_project_that_it_provisioned() {
+    let user = user_with_application().await;
+    user.write_file("shop/app.py", "print()");
+    user.write_file("shop/temps.toml", "[project]\nname = 'shop'");
+    for (project, advice) in [("blog", "temps deploy shop -p blog\n"), ("shop", "temps deploy shop\n")] {
+        let output = user.run(&format!("init shop --provision -p {project}")).await;
+        assert!(output.code == 0 && output.stderr.contains(advice), "{output:?}");
+    }
+}

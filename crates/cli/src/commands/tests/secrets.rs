@@ -33,7 +33,10 @@ async fn reads_secret_from_file_or_stdin_and_never_prints_it() {
     let output = user.run("secrets set API_KEY=CANARY").await;
     assert!(output.code == 2 && output.stderr.contains("temps secrets set API_KEY < FILE"), "{output:?}");
     assert!(!output.stderr.contains("CANARY"), "{output:?}");
-    assert_eq!(user.run("secrets rm DB_PASSWORD").await.code, 0);
+    let output = user.run("secrets rm DB_PASSWORD").await;
+    assert!(output.code == 2 && output.stderr.contains("DB_PASSWORD from shop (production)"), "{output:?}");
+    assert_eq!(user.cluster().secret_requests.len(), 2);
+    assert_eq!(user.run("secrets rm DB_PASSWORD -y").await.code, 0);
     assert_eq!(user.cluster().secret_requests.last().unwrap().remove, ["DB_PASSWORD"]);
     assert_eq!(user.run("secrets retire tls.key").await.code, 0);
     assert_eq!(user.cluster().secret_requests.last().unwrap().retire, ["tls.key"]);

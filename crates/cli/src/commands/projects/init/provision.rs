@@ -105,14 +105,8 @@ pub(super) async fn run(
     // answering the prompts.
     names = application.variable_names(&client).await?;
     secrets.retain(|secret| names.insert(secret.name.clone()));
-    if !secrets.is_empty() || !requests.is_empty() {
-        declared::create(
-            &client,
-            (application.project, application.environment),
-            declared::names_in(directory),
-        )
-        .await?;
-    }
+    let target = (application.project, application.environment);
+    declared::create(&client, target, declared::names_in(directory)).await?;
     if !secrets.is_empty() {
         let list = Vec::from_iter(secrets.iter().map(|secret| secret.name.as_str())).join(", ");
         let (project, environment) = (application.project.to_owned(), application.environment.to_owned());
