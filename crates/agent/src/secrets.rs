@@ -4,6 +4,7 @@
 //! The cluster state forgets a secret that is retired, but the log still has it. Each instance's secrets are
 //! therefore stored on its node, encrypted, for as long as its log can be read.
 
+mod released;
 mod values;
 
 use std::io;
@@ -65,13 +66,16 @@ impl InstanceSecrets {
         }
     }
 
-    /// Returns the secrets that the instance was started with, and those that its environment has now. Returns
-    /// `None` for an unknown instance, whose output must not be shown.
+    /// Returns the secrets that the instance was started with, and those that its environment and its stored
+    /// releases have now. Returns `None` for an unknown instance, whose output must not be shown.
     pub(crate) fn values(&self, id: InstanceId) -> Option<Vec<Vec<u8>>> {
         let state = self.ledger.state();
         let instance = state.instances.get(&id);
         let mut secrets = self.stored(id).or_else(|| Some(values::of_release(&state, instance?)))?;
         secrets.extend(instance.into_iter().flat_map(|instance| values::current(&state, instance)));
+        secrets.extend(
+            instance.into_iter().flat_map(|instance| released::secrets(&state, instance.environment)),
+        );
         Some(secrets.iter().map(Redacted::file_content).collect())
     }
 

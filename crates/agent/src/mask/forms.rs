@@ -26,7 +26,9 @@ const JSON_DIALECTS: [fn(char) -> bool; 4] =
 pub(super) fn of(secret: &[u8]) -> BTreeSet<Vec<u8>> {
     let mut texts: BTreeSet<_> = lines(secret).map(<[u8]>::to_vec).collect();
     let mut forms = BTreeSet::new();
-    for url in urls(&String::from_utf8_lossy(secret)) {
+    let text = String::from_utf8_lossy(secret);
+    texts.extend(named_passwords(&text).map(Vec::from));
+    for url in urls(&text) {
         for part in url.secret_parts().map(str::as_bytes) {
             texts.extend([part.to_vec(), percent_decode(part).collect()]);
         }
@@ -59,9 +61,16 @@ pub(super) fn has_url(text: &[u8]) -> bool {
     ["://", "%3A//", "%3A%2F%2F", ":\\/\\/"].iter().any(|separator| text.contains(separator))
 }
 
-/// Returns the passwords of the URLs in `text`, both as they are written and decoded.
+/// Returns the values of settings such as `password=…`, in a URL's query or in another connection string.
+fn named_passwords(text: &str) -> impl Iterator<Item = &str> {
+    let settings = text.split(['?', '&', ';', ' ']).filter_map(|setting| setting.split_once('='));
+    let is_password = |name: &str| ["password", "pwd"].iter().any(|end| name.to_lowercase().ends_with(end));
+    settings.filter(move |(name, _)| is_password(name)).map(|(_, value)| value)
+}
+
+/// Returns the passwords of the URLs and connection strings in `text`, both as they are written and decoded.
 pub(crate) fn url_passwords(text: &str) -> impl Iterator<Item = Vec<u8>> {
-    let passwords = urls(text).filter_map(|url| url.password).map(str::as_bytes);
+    let passwords = urls(text).filter_map(|url| url.password).chain(named_passwords(text)).map(str::as_bytes);
     passwords.flat_map(|password| [password.to_vec(), percent_decode(password).collect()])
 }
 

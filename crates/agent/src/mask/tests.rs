@@ -1,6 +1,6 @@
 use bytes::Bytes;
 
-use super::{MAX_PATTERN_BYTES, MAX_PENDING_BYTES, PendingOutput, SecretMask};
+use super::{MAX_PATTERN_BYTES, MAX_PENDING_BYTES, PendingOutput, SecretMask, url_passwords};
 
 fn mask_of(secrets: &[&str]) -> SecretMask {
     SecretMask::new(secrets.iter().map(|secret| Vec::from(*secret)))
@@ -101,5 +101,17 @@ fn masks_the_rest_of_a_secret_after_a_gap() {
         ("using db:5432/shop", "using db:5432/shop"),
     ] {
         assert_eq!(mask.finish(&mut PendingOutput::after_gap(), Bytes::from(text)), expected);
+    }
+}
+
+#[test]
+fn masks_the_password_of_a_connection_string() {
+    for text in [
+        "jdbc:postgresql://localhost/db?user=a&password=hunter22",
+        "jdbc:sqlserver://localhost;user=a;password=hunter22;encrypt=true",
+        "Server=x;User Id=sa;Password=hunter22;",
+    ] {
+        check(&SecretMask::new(url_passwords(text)), text, &text.replace("hunter22", "***"));
+        check(&mask_of(&[text]), "login with hunter22 failed", "login with *** failed");
     }
 }

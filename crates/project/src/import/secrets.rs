@@ -36,6 +36,8 @@ const TOKEN_PREFIXES: &str = "sk_live_ sk_test_ sk-ant- sk-proj- ghp_ github_pat
 const HASH_PREFIXES: &str = "$apr1$ $2a$ $2b$ $2y$ $argon2 $pbkdf2 $scrypt$";
 const SECRET_CONTENTS: [&str; 5] =
     ["private key-----", "password\":", "secret\":", "hooks.slack.com/", "/api/webhooks/"];
+/// From this length, a URL's user name without a password, or a part of a webhook's path, may be a token.
+const MIN_URL_TOKEN_BYTES: usize = 20;
 /// Maximum number of values to search for in other settings.
 pub(super) const MAX_KNOWN: usize = 256;
 /// Separates the words of a command while they are searched as one text.
@@ -44,7 +46,7 @@ const WORD_BREAK: char = '\u{fdd3}';
 /// Guesses whether a line of an env file holds a secret. What a build puts into public pages is none.
 #[must_use]
 pub fn holds_secret(name: &str, value: &str) -> bool {
-    !is_inlined(name) && is_secret(name, Some(value))
+    !is_inlined(name) && Secrets::default().is_in_variable(name, Some(value))
 }
 
 /// Guesses from its name and value whether a variable holds a secret. `None` is an unknown value.
@@ -55,17 +57,25 @@ pub(super) fn is_secret(name: &str, value: Option<&str>) -> bool {
     let is_public = (has("PUBLIC PUBLISHABLE") || name == "PWD") && !has("SECRET PASSWORD");
     if let Some(value) = value {
         let is_switch = has(SWITCHES) && matches!(value, "0" | "1");
+        // A number of a language model's tokens.
+        let is_count = has("TOKENS") && value.len() <= 9 && value.bytes().all(|b| b.is_ascii_digit());
         let is_path = ["/", "./", "../"].iter().any(|start| value.starts_with(start));
         let has_extension = value.rsplit_once('.').is_some_and(|(_, end)| is_in(FILE_EXTENSIONS, end));
         let is_file = value.starts_with("/run/secrets/") || is_path && has_extension;
         if value.is_empty()
             || is_switch
+            || is_count
             || is_file
             || is_in("true false yes no none", &value.to_ascii_lowercase())
         {
             return false;
         }
         if has_secret_content(value) || is_random(value) && !is_public && !has("ID SHA COMMIT DIGEST VERSION")
+        {
+            return true;
+        }
+        let mut path = value.split('/').skip(3);
+        if has("WEBHOOK HOOK") && value.contains("://") && path.any(|part| part.len() >= MIN_URL_TOKEN_BYTES)
         {
             return true;
         }
@@ -139,8 +149,10 @@ pub(super) fn url_password(text: &str) -> Option<Range<usize>> {
         let authority =
             text[start..].split(|c: char| c.is_whitespace() || c == '/' || c == WORD_BREAK).next()?;
         let login = &authority[..authority.rfind('@')?];
-        let offset =
-            login.find(':').map(|colon| colon + 1).or((is_random(login) || is_token(login)).then_some(0))?;
+        let is_key = is_random(login)
+            || is_token(login)
+            || login.len() >= MIN_URL_TOKEN_BYTES && login.bytes().all(|b| b.is_ascii_alphanumeric());
+        let offset = login.find(':').map(|colon| colon + 1).or(is_key.then_some(0))?;
         Some(start + offset..start + login.len()).filter(|range| !range.is_empty())
     })
 }

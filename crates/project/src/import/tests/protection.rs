@@ -2,8 +2,8 @@
 
 use super::{assert_notes, dependency, import_files, import_services, parse_imported, variables};
 use crate::file::ProjectFile;
-use crate::import::ImportResult;
 use crate::import::draft::NOBODY;
+use crate::import::{ImportResult, holds_secret};
 
 /// Imports a service with these Traefik labels. `r.` stands for its router, and `m.` for the middlewares.
 fn import_labels(labels: &[&str]) -> ImportResult {
@@ -161,6 +161,22 @@ fn distinguishes_secrets_from_settings() {
     ]));
     assert_eq!(variables(&file).len(), 4);
     assert_notes(&imported, &["temps secrets set pw --as-file"]);
+}
+
+#[test]
+fn finds_the_credentials_in_an_env_file() {
+    for (name, value, is_secret) in [
+        ("DB_CONN", "Server=x;User Id=sa;Password=Sup3rS3cretpw;", true),
+        ("DB_JDBC", "jdbc:postgresql://localhost/db?user=a&password=jdbcsecret1", true),
+        ("SLACK_WEBHOOK_URL", "https://host/services/T000/B000/XXXXXXXXXXXXXXXXXXXXXXXX", true),
+        ("SENTRY_DSN", "https://0123456789abcdef0123456789abcdef@host/1", true),
+        ("API_TOKEN", "100000", true),
+        ("MY_MAX_TOKENS", "100000", false),
+        ("DB_JDBC", "jdbc:postgresql://localhost/db?user=a&ssl=true", false),
+        ("WEBHOOK_URL", "https://shop.example.com/hooks/paid", false),
+    ] {
+        assert_eq!(holds_secret(name, value), is_secret, "{name}={value}");
+    }
 }
 
 #[test]
