@@ -18,6 +18,7 @@ use temps_wire::wording::timings;
 use tonic::Status;
 
 use super::canvas::Canvas;
+use super::environment::load_environment;
 use super::error_page::PageError;
 use super::layout::Layout;
 use super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
@@ -203,6 +204,7 @@ pub(super) async fn list_for_environment(
     session: Session,
 ) -> PageResult {
     let tabs = Tabs::new(&project, &environment, "deployments");
+    load_environment(&session, &tabs).await?;
     render_list(&session, ListQuery { project, environment, ..query }, Some(tabs)).await
 }
 

@@ -7,6 +7,7 @@ use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Redirect};
 use serde::Deserialize;
 use temps_core::model::Phase;
+use temps_core::names::BUILT_IN_ENVIRONMENTS;
 use temps_wire::proto::{
     Deployment, Domain, EnvironmentStatus, GetHistoryRequest, GetHistoryResponse, GetSettingsRequest,
     GetSettingsResponse, GetUsageRequest, HistoryMissing, HistoryTraffic, ListAssetsRequest,
@@ -25,7 +26,6 @@ use super::session::Session;
 use super::tabs::Tabs;
 use super::{PageResult, format, render, traffic_lanes, usage_lanes};
 use crate::handlers::projects::settings;
-use crate::limits;
 use crate::operations::Operations;
 
 /// Number of recent deployments shown on the overview page.
@@ -118,8 +118,8 @@ struct VariableValuesPage {
     values: BTreeMap<String, String>,
 }
 
-/// Returns the environment's status and whether the environment exists. An environment is not created until
-/// something is first set in it.
+/// Returns the environment's status and whether the environment exists. Every project has the built-in
+/// environments, but they are not created until something is first set in them.
 pub(super) async fn load_environment(
     session: &Session,
     tabs: &Tabs,
@@ -139,7 +139,11 @@ pub(super) async fn load_environment(
     if !project_names.contains(&project) {
         return Err(Status::not_found(format!("there is no project {project:?}")));
     }
-    limits::check_environment(&project, &environment)?;
+    if !BUILT_IN_ENVIRONMENTS.contains(&environment.as_str()) {
+        return Err(Status::not_found(format!(
+            "there is no environment {environment:?} in project {project:?}"
+        )));
+    }
     Ok((EnvironmentStatus { project, environment, ..EnvironmentStatus::default() }, false))
 }
 

@@ -259,7 +259,10 @@ fn headline(rows: &[EnvironmentRow], lost_nodes: &[String]) -> (String, String) 
     match &rows_with_condition(EnvironmentCondition::Inactive)[..] {
         [] => {}
         [row] => sentences.push(format!("{} {}", row.name(), row.inactive_reason())),
-        rows => sentences.push(format!("{} environments are stopped or asleep", rows.len())),
+        rows if rows.iter().all(|row| row.env.release.is_none()) => {
+            sentences.push(format!("{} environments have no release yet", rows.len()))
+        }
+        rows => sentences.push(format!("{} environments are not running", rows.len())),
     }
     let mut sentences = sentences.into_iter();
     let heading = sentences.next().unwrap_or_else(|| "Nothing is deployed yet".to_owned());

@@ -3,6 +3,7 @@ use temps_core::version::FORMAT_0_17;
 use temps_ledger::Ledger;
 
 use super::super::cluster::Cluster;
+use super::Browser;
 use super::lists::{DashboardUser, assert_contains};
 
 /// The rule also holds in an upgraded cluster that has not switched its log format, and does not switch it.
@@ -23,5 +24,20 @@ async fn forms_create_a_name_only_on_purpose() {
         user.submit_and_follow("/projects", &[("name", "shop"), ("environment", "producton")]).await;
         assert_contains(&user.submit_and_follow("/domains/add", &fields).await, &["www.example.com"]);
         assert_eq!(cluster.log.state().version, format);
+    }
+}
+
+#[tokio::test]
+async fn a_mistyped_environment_has_no_pages() {
+    let cluster = Cluster::start(1).await;
+    let user = DashboardUser::sign_in(&cluster).await;
+    for environment in ["staging", "demo"] {
+        user.submit_and_follow("/projects", &[("name", "shop"), ("environment", environment)]).await;
+    }
+    assert_contains(&user.page("/").await, &["2 environments have no release yet"]);
+    assert_contains(&user.page("/projects/shop/staging").await, &["temps deploy shop -e staging"]);
+    let browser = Browser::sign_in(&cluster).await;
+    for tab in ["", "/deployments", "/logs", "/jobs", "/volumes", "/variables", "/domains", "/settings"] {
+        assert_eq!(browser.get(&format!("/projects/shop/stagin{tab}")).await.status, 404, "{tab}");
     }
 }
