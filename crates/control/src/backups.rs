@@ -31,13 +31,14 @@ pub type BackupEncoder = Arc<dyn Fn(&ClusterState) -> Result<Vec<u8>, String> + 
 pub struct BackupSaver {
     ledger: Arc<dyn Ledger>,
     encoder: BackupEncoder,
+    cluster: String,
 }
 
 impl BackupSaver {
-    /// `encoder` produces the contents of each backup.
+    /// `encoder` produces the contents of each backup. `cluster` is the cluster's ID, which becomes part of their names.
     #[must_use]
-    pub fn new(ledger: Arc<dyn Ledger>, encoder: BackupEncoder) -> Self {
-        Self { ledger, encoder }
+    pub fn new(ledger: Arc<dyn Ledger>, encoder: BackupEncoder, cluster: String) -> Self {
+        Self { ledger, encoder, cluster }
     }
 
     async fn save_due_backups(&self) -> Result<(), String> {
@@ -72,7 +73,7 @@ impl BackupSaver {
         let taken_at = wall_clock();
         let state = self.ledger.state();
         let contents = backups::contents(&state).map(Box::new);
-        let file = backup_names::name(taken_at, state.era.number);
+        let file = backup_names::name_with_cluster(taken_at, &self.cluster, state.era.number);
         let content = encode_backup(&self.encoder, state).await?;
         let bytes = content.len() as u64;
         let objects = ObjectStore::new(destination.target.clone());

@@ -6,15 +6,15 @@ use std::path::Path;
 use std::process::Command;
 
 use jiff::{SignedDuration, Timestamp};
+use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::bucket::add_tls_bucket;
 use temps_tests::cluster::deployment::{json_list, json_str};
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
 use temps_tests::machine::capture_stdout;
 use temps_tests::services::garage::BUCKET;
 use temps_tests::stateful::{self, Data, run_task, run_task_ok, show};
-use temps_tests::{check, check_eq, wait};
+use temps_tests::{check, check_eq};
 
 use crate::volume_backups::{SmallDisk, create_recovery_key, largest_file, repository_path, restic_command};
 
@@ -164,15 +164,17 @@ fn cluster_backup_replaces_only_the_oldest_one_on_a_full_disk() -> Result {
     create_recovery_key(&cluster)?;
     let disk = SmallDisk(cluster.root().join("nas"));
     disk.mount("size=4m")?;
-    let old_backup = |day: u32| disk.0.join(format!("temps-2020-01-{day:02}T030000Z.age"));
+    let last_file = || -> Result<String> {
+        Ok(json_str(&cluster.cli().json(&["backups"])?["places"][0]["last"], "file").to_owned())
+    };
+    cluster.cli().text(&["backups", "add", "nas", "--to", &disk.0.to_string_lossy()])?;
+    let first = last_file()?;
+    let ending = first.rsplit('_').next().unwrap_or_default();
+    let old_backup = |day: u32| disk.0.join(format!("temps-2020-01-{day:02}T030000Z_{ending}"));
     (1..=30).try_for_each(|day| fs::write(old_backup(day), vec![0; 100_000]))?;
     fill(&disk.0.join("filler"))?;
-    cluster.cli().text(&["backups", "add", "nas", "--to", &disk.0.to_string_lossy()])?;
-    let view = wait::find("the result of the first backup", DEPLOY_TIMEOUT, || {
-        let view = cluster.cli().json(&["backups"]).ok()?;
-        ["last", "failure"].iter().any(|field| !view["places"][0][field].is_null()).then_some(view)
-    })?;
-    check!(disk.0.join(json_str(&view["places"][0]["last"], "file")).is_file(), "{view}");
+    cluster.cli().text(&["backups", "run", "nas"])?;
+    check!(disk.0.join(last_file()?).is_file(), "the new backup is missing");
     check!((1..=30).all(|day| old_backup(day).exists() == (day > 1)), "the wrong backups were deleted");
     drop(disk);
     cluster.close()

@@ -12,7 +12,8 @@ use temps_bucket::{backup_names, directory};
 pub(super) const MAX_BACKUPS: usize = 30;
 
 /// Saves a backup file and prunes old ones. Keeps the newest `max_backups` files. Also keeps the last file of
-/// each day, for the `max_backups` most recent days that have a backup.
+/// each day, for the `max_backups` most recent days that have a backup. The files of other clusters are neither
+/// counted nor deleted.
 pub(super) async fn save(
     directory: PathBuf,
     file: String,
@@ -40,7 +41,9 @@ fn write_and_prune(directory: &Path, file: &str, content: &[u8], max_backups: us
 /// Deletes old backups to make space for `new_file`. `new_file` counts towards the limit even before it
 /// exists, so repeated failures to write it do not delete more backups.
 fn prune(directory: &Path, new_file: &str, max_backups: usize) -> io::Result<()> {
-    let names: BTreeSet<_> = list_backups(directory)?.into_iter().chain([new_file.to_owned()]).collect();
+    let own =
+        list_backups(directory)?.into_iter().filter(|name| backup_names::is_in_history_of(name, new_file));
+    let names: BTreeSet<_> = own.chain([new_file.to_owned()]).collect();
     let mut days = BTreeSet::new();
     for (position, name) in names.iter().rev().enumerate() {
         let is_daily = days.len() < max_backups && days.insert(name.split('T').next());

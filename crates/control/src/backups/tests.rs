@@ -25,7 +25,7 @@ async fn start_saver() -> (Arc<MemoryLedger>, DropGuard) {
     write(&ledger, Command::SetRecoveryKey { recipient, verifier }).await;
     let shutdown = CancellationToken::new();
     let encoder = Arc::new(|state: &ClusterState| Ok(format!("state of {}", state.domain).into_bytes()));
-    tokio::spawn(BackupSaver::new(ledger.clone(), encoder).run(shutdown.clone()));
+    tokio::spawn(BackupSaver::new(ledger.clone(), encoder, "0a".to_owned()).run(shutdown.clone()));
     (ledger, shutdown.drop_guard())
 }
 
@@ -76,6 +76,7 @@ async fn saves_first_backup_immediately_and_reports_missing_directory() {
     add_destination(&ledger, "nas", BackupTarget::Directory { path: dir.path().display().to_string() }).await;
     let destination = wait_for_destination(&ledger, "nas", |d| d.last.is_some()).await;
     let last_backup = destination.last.unwrap();
+    assert!(last_backup.file.ends_with("Z_0a.age"), "{}", last_backup.file);
     assert_eq!(file_names(dir.path()), std::slice::from_ref(&last_backup.file));
     assert_eq!(std::fs::read_to_string(dir.path().join(&last_backup.file)).unwrap(), "state of localhost");
     assert!(destination.due_at > ledger.now() + 3_000_000, "the next backup is due in an hour");
@@ -170,6 +171,24 @@ async fn prunes_old_backups_and_ignores_other_files() {
         (2 * MAX_BACKUPS, &remaining_files[1]),
         "a busy day displaces no other"
     );
+}
+
+#[tokio::test]
+async fn prunes_only_the_backups_of_its_own_cluster_and_its_predecessors() {
+    let dir = tempfile::tempdir().unwrap();
+    let time = |second: u64| 1_766_304_000_000 + second * 1_000;
+    let name = |second, cluster, era| backup_names::name_with_cluster(time(second), cluster, era);
+    // These are from 0.17, from another cluster, and from a later recovery of this one.
+    let foreign = [backup_names::name(time(0), 0), name(0, "0b", 0), name(1, "0a", 2), name(5, "0b", 1)];
+    for file in foreign.iter().chain([&name(0, "0a", 0)]) {
+        std::fs::write(dir.path().join(file), "x").unwrap();
+    }
+    for second in 2..=5 {
+        save(dir.path().to_owned(), name(second, "0a", 1), "x".into(), 2).await.unwrap();
+    }
+    let mut expected = [&foreign[..], &[name(4, "0a", 1), name(5, "0a", 1)]].concat();
+    expected.sort();
+    assert_eq!(file_names(dir.path()), expected);
 }
 
 #[tokio::test]

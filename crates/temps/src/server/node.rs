@@ -277,7 +277,8 @@ impl Node {
         tasks.spawn(|shutdown| ProblemReporter::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| JobTimer::new(ledger()).run(shutdown));
         tasks.spawn(|shutdown| VolumeTimer::new(ledger()).run(shutdown));
-        tasks.spawn(|shutdown| BackupSaver::new(ledger(), encoder).run(shutdown));
+        let short_id = runtime::cluster_id(&self.identity)?;
+        tasks.spawn(|shutdown| BackupSaver::new(ledger(), encoder, short_id).run(shutdown));
         Ok(())
     }
 }

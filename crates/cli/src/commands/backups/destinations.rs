@@ -30,8 +30,8 @@ const UNCONFIRMED: &str =
 #[command(
     after_help = "The command tests the access, and changes nothing if that fails. Then it saves a backup of the cluster. The first\n\
     destination that works also gets all volumes, databases and images. For an existing name, only the given options change.\n\n\
-    Files are named by timestamp, such as temps-2026-03-01T021500Z.age. A directory keeps the 30 newest backups and\n\
-    30 daily ones. In a bucket, delete old ones with a lifecycle rule.\n\n\
+    Files are named by time and cluster, such as temps-2026-03-01T021500Z_3f9a1c07be42.age. A directory keeps this\n\
+    cluster's 30 newest backups and 30 daily ones. In a bucket, delete old ones with a lifecycle rule.\n\n\
     Examples:\n  temps backups add offsite --to s3://my-bucket/temps --region eu-central-1 --access-key ID --secret-key-file key.txt\n  \
     temps backups add nas --to /mnt/backups\n  temps backups add nas --every 6h"
 )]

@@ -74,7 +74,11 @@ impl Share {
     }
 
     fn save(&self, cluster: &Cluster, day: u64) -> String {
-        let name = backup_names::name(time(day), cluster.era);
+        // Mix the names of 0.17 with later ones.
+        let name = match day % 2 {
+            0 => backup_names::name(time(day), cluster.era),
+            _ => backup_names::name_with_cluster(time(day), "0a", cluster.era),
+        };
         self.write(&name, &cluster.backup(day));
         name
     }
