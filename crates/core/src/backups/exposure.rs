@@ -127,12 +127,15 @@ fn of_images(state: &ClusterState) -> Vec<Exposure> {
         _ if state.live_release(environment).is_some_and(|release| state.has_lost_artifact(release.id)) => {
             Advice::needed("deploy again, because no node has the image")
         }
+        Some(name) if state.backup_destinations.get(name).is_some_and(|d| d.images.failure.is_some()) => {
+            Advice::optional(format!("repair {name}, and run `temps backups run {name}`"))
+        }
         Some(name) => Advice::optional(format!("wait for the upload to {name}")),
         None => protection_advice(state),
     };
     let (saved, unsaved): (Vec<_>, Vec<_>) = (state.environments.values())
         .filter(|e| images::is_recoverable(state, e) && state.live_release(e).is_some())
-        .partition(|e| state.backup_destinations.keys().any(|name| images::are_saved_in(state, e, name)));
+        .partition(|e| images::protectors(state, e).next().is_some());
     if saved.is_empty() || unsaved.is_empty() {
         let advice = unsaved.first().map(|e| advice(e));
         return vec![row("images and uploaded code".to_owned(), &[saved, unsaved].concat(), advice)];
@@ -157,10 +160,12 @@ fn of_volumes(state: &ClusterState, set: &VolumeSet) -> Exposure {
     };
     let complete = || set.backups.iter().filter(is_usable);
     let elsewhere = complete().find(|backup| Some(&backup.place) != own_place.as_ref());
-    let offsite = complete().find(
-        |backup| matches!(&backup.place, BackupPlace::Destination(name) if opens_volumes(state, set, name)),
-    );
     let (rules, flags) = (volumes::rules(state, set), crate::text::flags(&set.project, &set.environment));
+    // A former destination does not count, so that this row tells when it can be removed.
+    let protects =
+        |name: &String| rules.to.as_ref().is_none_or(|to| to == name) && opens_volumes(state, set, name);
+    let offsite =
+        complete().find(|backup| matches!(&backup.place, BackupPlace::Destination(name) if protects(name)));
     let advice = match rules.to {
         None => protection_advice(state),
         Some(name) if complete().any(|backup| backup.place == BackupPlace::Destination(name.clone())) => {

@@ -1,5 +1,6 @@
 //! What would be lost with the machines, and when the cluster saves a backup.
 
+mod moving;
 mod protection;
 
 use super::{Cluster, web_spec, with_first_release};
