@@ -55,7 +55,15 @@ impl OutputFile {
         let temp_file = builder.prefix(".temps-").tempfile_in(directory_of(path));
         // The error's own text would name the temporary file.
         let temp_file = temp_file.map_err(|error| {
-            Failure::usage(escape(&format!("cannot write {}: {}", path.display(), error.kind())))
+            let failure =
+                |reason| Failure::usage(escape(&format!("cannot write {}: {reason}", path.display())));
+            match error.kind() {
+                io::ErrorKind::NotFound => {
+                    failure(format!("there is no directory {}", directory_of(path).display()))
+                        .help("create the directory, or choose another path")
+                }
+                kind => failure(kind.to_string()),
+            }
         })?;
         Ok(Self { path: path.to_owned(), content, temp_file })
     }
@@ -180,6 +188,17 @@ mod tests {
         assert!(file.finish().is_err());
         assert_eq!(fs::read_to_string(&path).unwrap(), "written meanwhile");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn missing_directory_is_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("nope");
+        let failure = write(&missing.join("x.age"), Content::Backup, b"new").unwrap_err();
+        assert!(
+            failure.message.ends_with(&format!("there is no directory {}", missing.display())),
+            "{failure}"
+        );
     }
 
     #[test]
