@@ -4,7 +4,7 @@
 //! `temps.toml` or the environment has the same value as an ordinary variable.
 
 use temps_core::model::{
-    BackupTarget, ClusterState, Environment, Instance, PREVIEW_ENVIRONMENT, Redacted, Release, Variables,
+    ClusterState, Environment, Instance, PREVIEW_ENVIRONMENT, Redacted, Release, Variables,
 };
 use temps_core::previews::config_layers;
 use temps_core::workload::Workload;
@@ -51,13 +51,7 @@ pub(super) fn current(state: &ClusterState, instance: &Instance) -> Vec<Redacted
     let Some(database) = Workload::of(state, environment).database() else {
         return own_and_inherited(state, environment);
     };
-    let mut secrets = database.passwords();
-    for destination in state.backup_destinations.values() {
-        if let BackupTarget::Bucket { secret_key, .. } = &destination.target {
-            secrets.push(secret_key.clone());
-        }
-    }
-    secrets
+    database.secrets(state)
 }
 
 /// Does not use [`layers`], because a log can outlive its release.
