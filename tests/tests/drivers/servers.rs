@@ -58,6 +58,14 @@ fn two_laptops_share_the_key_and_the_lock_timed() -> Result {
 
 #[test]
 #[ignore = "timed"]
+fn upgrade_turns_the_firewall_on_but_closes_no_port_in_use_timed() -> Result {
+    run_case_on_debug_build(
+        "test_upgrade.Upgrade.test_upgrade_turns_the_firewall_on_but_closes_no_port_in_use",
+    )
+}
+
+#[test]
+#[ignore = "timed"]
 fn upgrade_from_0_15_fails_no_request_timed() -> Result {
     run_case("test_upgrade.Upgrade.test_upgrade_from_0_15_fails_no_request")
 }
