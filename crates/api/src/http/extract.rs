@@ -22,7 +22,7 @@ pub(crate) const NUMERIC_PARAMS: [&str; 4] = ["number", "deployment", "node", "i
 /// times the memory of its text.
 const MAX_JSON_VALUES: usize = 50_000;
 
-/// Parses a message from the path parameters and the query string.
+/// Parses a message from the path parameters and the query string. A list is a repeated parameter.
 pub(crate) fn from_query<T: DeserializeOwned>(path: &RawPathParams, query: Option<&str>) -> ApiResult<T> {
     let pairs: Vec<(String, String)> = match serde_urlencoded::from_str(query.unwrap_or_default()) {
         Ok(pairs) => pairs,
@@ -31,7 +31,7 @@ pub(crate) fn from_query<T: DeserializeOwned>(path: &RawPathParams, query: Optio
     let path = path.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     let params: Vec<_> = path.chain(pairs).collect();
     let encoded_params = serde_urlencoded::to_string(params).map_err(|e| Status::internal(e.to_string()))?;
-    serde_urlencoded::from_str(&encoded_params).map_err(|e| Status::invalid_argument(e.to_string()))
+    serde_html_form::from_str(&encoded_params).map_err(|e| Status::invalid_argument(e.to_string()))
 }
 
 /// Parses a message from the path parameters and the JSON body.
