@@ -58,7 +58,7 @@ fn removed_databases_are_restored_from_the_cluster_after_their_name_was_reused()
 fn removed_databases_are_restored_from_a_bucket() -> Result {
     let mut cluster = databases::start_cluster(1)?;
     create_recovery_key(&cluster)?;
-    let _bucket = add_tls_bucket(&mut cluster)?;
+    let bucket = add_tls_bucket(&mut cluster)?;
     run(&cluster, &format!("create {DATABASE} --backups-to offsite"))?;
     run(&cluster, "create queue --engine valkey --backups-to offsite")?;
     query(&cluster, DATABASE, CREATE_ORDERS)?;
@@ -71,6 +71,7 @@ fn removed_databases_are_restored_from_a_bucket() -> Result {
     }
     check_eq!(query(&cluster, DATABASE, COUNT_ORDERS)?, "236", "the restored rows");
     check_eq!(valkey(&cluster, "queue", "get order")?, "7", "the restored key");
+    drop(bucket);
     cluster.close()
 }
 
