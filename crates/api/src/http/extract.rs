@@ -31,7 +31,8 @@ pub(crate) fn from_query<T: DeserializeOwned>(path: &RawPathParams, query: Optio
     let path = path.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     let params: Vec<_> = path.chain(pairs).collect();
     let encoded_params = serde_urlencoded::to_string(params).map_err(|e| Status::internal(e.to_string()))?;
-    serde_html_form::from_str(&encoded_params).map_err(|e| Status::invalid_argument(e.to_string()))
+    serde_path_to_error::deserialize(serde_html_form::Deserializer::from_bytes(encoded_params.as_bytes()))
+        .map_err(|e| Status::invalid_argument(e.to_string()))
 }
 
 /// Parses a message from the path parameters and the JSON body.

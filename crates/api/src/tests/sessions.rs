@@ -72,7 +72,8 @@ async fn invited_user_sets_password_and_signs_in_on_any_node() {
         );
     }
     let state = cluster.log.state();
-    let entry = state.audit.entries.values().find(|e| e.operation == "project create").unwrap();
+    let entry =
+        state.audit.entries.values().find(|e| e.operation == "project create" && e.actor != "test").unwrap();
     assert_eq!(
         (entry.kind.as_str(), entry.actor.as_str(), entry.address.as_deref()),
         ("person", "anna@example.com", Some("192.0.2.7"))

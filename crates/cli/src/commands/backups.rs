@@ -30,6 +30,12 @@ pub struct BackupsArgs {
     command: Option<BackupsCommand>,
 }
 
+impl BackupsArgs {
+    pub(super) fn uses_cluster(&self) -> bool {
+        !matches!(self.command, Some(BackupsCommand::Check { .. }))
+    }
+}
+
 #[derive(Clone, Debug, clap::Subcommand)]
 enum BackupsCommand {
     /// Save a cluster backup to a file

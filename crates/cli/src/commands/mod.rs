@@ -231,6 +231,7 @@ impl Console {
             | Commands::Import(_)
             | Commands::Cluster(nodes::cluster::ClusterCommand::Create(_)) => false,
             Commands::Init(args) => args.provisions(),
+            Commands::Backups(args) => args.uses_cluster(),
             _ => true,
         };
         let uses_ssh =

@@ -11,7 +11,14 @@ type Selection = Option<Setting<String>>;
 
 impl Console {
     pub(super) fn project(&self, target: &Target) -> Result<String, Failure> {
-        Ok(self.selected_project(target.project.as_deref())?.ok_or_else(no_project_error)?.value)
+        if let Some(project) = self.selected_project(target.project.as_deref())? {
+            return Ok(project.value);
+        }
+        if self.cwd.join(file::NAME).exists() {
+            // An invalid file is the likely reason that it names no project.
+            file::load(&Directory::local(&self.cwd), file::PRODUCTION).map_err(Failure::usage)?;
+        }
+        Err(no_project_error())
     }
 
     pub(super) fn environment(&self, target: &Target) -> Result<String, Failure> {

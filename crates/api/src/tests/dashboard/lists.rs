@@ -20,7 +20,7 @@ use super::{Browser, header};
 
 /// A signed-in user who submits forms with a valid CSRF token.
 pub(super) struct DashboardUser<'a> {
-    browser: Browser<'a>,
+    pub(super) browser: Browser<'a>,
     csrf_token: String,
 }
 

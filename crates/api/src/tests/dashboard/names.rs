@@ -3,7 +3,6 @@ use temps_core::version::FORMAT_0_17;
 use temps_ledger::Ledger;
 
 use super::super::cluster::Cluster;
-use super::Browser;
 use super::lists::{DashboardUser, assert_contains};
 
 /// The rule also holds in an upgraded cluster that has not switched its log format, and does not switch it.
@@ -36,8 +35,7 @@ async fn a_mistyped_environment_has_no_pages() {
     }
     assert_contains(&user.page("/").await, &["2 environments have no release yet"]);
     assert_contains(&user.page("/projects/shop/staging").await, &["temps deploy shop -e staging"]);
-    let browser = Browser::sign_in(&cluster).await;
     for tab in ["", "/deployments", "/logs", "/jobs", "/volumes", "/variables", "/domains", "/settings"] {
-        assert_eq!(browser.get(&format!("/projects/shop/stagin{tab}")).await.status, 404, "{tab}");
+        assert_eq!(user.browser.get(&format!("/projects/shop/stagin{tab}")).await.status, 404, "{tab}");
     }
 }

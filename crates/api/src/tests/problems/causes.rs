@@ -105,6 +105,8 @@ impl World {
             Kind::ValueNotApplied => self.fail_with_new_variable(),
             Kind::SingleInstance => self.scale(1),
             Kind::DataAtRisk => {
+                // With a destination, this data would also be reported as unprotected.
+                self.write(Command::Backups(BackupCommand::RemoveDestination { name: DESTINATION.into() }));
                 let Instance { id, node, .. } = self.newest_instance();
                 let places =
                     vec![UnsavedData { path: "/app/shop.db".into(), kind: UnsavedKind::DatabaseFile }];

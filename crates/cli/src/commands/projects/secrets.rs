@@ -255,7 +255,9 @@ async fn confirm_loss(
     let (project, environment) = (console.project(target)?, console.environment(target)?);
     let request = RestartRequest { project, environment, ..Default::default() };
     // A restart would change exactly the values that the live release lacks. Without a release, it is refused.
-    if let Ok(comparison) = console.client()?.send(&request, Api::compare_restart).await {
+    if let Ok(comparison) = console.client()?.send(&request, Api::compare_restart).await
+        && comparison.from_release.is_some()
+    {
         lost.retain(|name| comparison.values.iter().any(|value| value.name == *name));
     }
     if lost.is_empty() {

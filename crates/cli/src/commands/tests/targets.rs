@@ -17,8 +17,18 @@ use crate::settings::{Credentials, EnvVars, Settings};
 const SOURCES: [&str; 3] = ["flag", "variable", "file"];
 
 /// Commands that use no cluster which exists already.
-const LOCAL: [&str; 9] =
-    ["login", "logout", "context", "config", "completions", "man", "import", "init", "cluster create"];
+const LOCAL: [&str; 10] = [
+    "login",
+    "logout",
+    "context",
+    "config",
+    "completions",
+    "man",
+    "import",
+    "init",
+    "cluster create",
+    "backups check",
+];
 /// Commands that begin with SSH. The tests of servers run them.
 const OVER_SSH: [&str; 2] = ["nodes add", "nodes upgrade"];
 /// Commands whose project is no target: it is an optional link, or the scope of something new.
@@ -46,6 +56,9 @@ const ARGUMENTS: &[(&str, &str)] = &[
     ("repositories connect", "https://forge.test/shop.git"),
     ("notifications add", "--type webhook --name hook --url https://hook.test"),
     ("backups add", "nas --to /mnt/nas"),
+    ("exec", "true"),
+    ("tokens create", "ci --role viewer"),
+    ("people add", "ada --role viewer"),
     ("people set", "ada --role viewer"),
     ("nodes reboot", "n1"),
     ("cluster address rm", "192.0.2.1"),
@@ -208,7 +221,11 @@ async fn every_command_obeys_the_flag_then_the_variable_then_the_file() {
             for (_, kind) in &targets {
                 let is_used =
                     |source: &&str| format!("{requests}{shown}").contains(&format!("{source}-{kind}"));
-                let used: Vec<_> = SOURCES.into_iter().filter(is_used).collect();
+                let mut used: Vec<_> = SOURCES.into_iter().filter(is_used).collect();
+                // A deployment also says which project its directory names.
+                if name == "deploy" && source != "file" && **kind == "project" {
+                    used.retain(|other| *other != "file");
+                }
                 expect(used == [source], &format!("it used the {kind} of {used:?}"));
                 let is_named = shown.contains(&format!("{source}-{kind}"));
                 expect(is_named || output.code != 0 || source == "flag", &format!("it names no {kind}"));

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use temps_core::model::NodeId;
 use temps_identity::NodeIdentity;
 use temps_identity::token::ApiToken;
-use temps_wire::proto::{Deployment, DeploymentDetail};
+use temps_wire::proto::{Deployment, DeploymentDetail, KeptVolume, ListVolumesResponse};
 use temps_wire::serve::serve;
 use tokio::net::TcpListener;
 use tonic::Status;
@@ -29,7 +29,7 @@ pub(in crate::commands::tests) struct Recorder {
 }
 
 impl Recorder {
-    /// Every deployment of this node belongs to `project` and `environment`.
+    /// Every deployment and volume of this node belongs to `project` and `environment`.
     pub(in crate::commands::tests) async fn start(project: &str, environment: &str) -> Self {
         let identity = NodeIdentity::bootstrap("test", NodeId(1)).unwrap();
         let token = ApiToken::random(identity.ca_fingerprint().unwrap()).reveal();
@@ -61,20 +61,33 @@ async fn answer(
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
     let operation = head.uri.path().rsplit('/').next().unwrap().to_owned();
-    // The client of a stream waits for the response's head before it sends its first message.
-    let mut reply = Some(Box::pin(stream::once(async move {
-        let message = body.into_data_stream().next().await.and_then(Result::ok).unwrap_or_default();
-        requests.lock().push(format!("{operation} {}", String::from_utf8_lossy(&message)));
-        match operation.as_str() {
-            "RunCommand" => Err(Status::unauthenticated("this node runs nothing")),
-            "GetDeployment" => {
-                Ok(DeploymentDetail { deployment: Some(deployment), ..DeploymentDetail::default() })
-            }
-            _ => Ok(DeploymentDetail::default()),
-        }
-    })));
-    let handler = service_fn(|_: tonic::Request<()>| ready(Ok(tonic::Response::new(reply.take().unwrap()))));
     // A frame header that announces an empty message.
     let request = Request::from_parts(head, axum::body::Body::from(vec![0; 5]));
-    Grpc::new(ProstCodec::default()).server_streaming(handler, request).await
+    let record = format!("{operation} ");
+    let read_message = async move {
+        let message = body.into_data_stream().next().await.and_then(Result::ok).unwrap_or_default();
+        requests.lock().push(record + &String::from_utf8_lossy(&message));
+    };
+    // The client of a stream waits for the response's head before it sends its first message.
+    macro_rules! respond {
+        ($result:expr) => {{
+            let result = $result;
+            let mut reply = Some(stream::once(read_message).map(move |()| result.clone()).boxed());
+            let handler =
+                service_fn(|_: tonic::Request<()>| ready(Ok(tonic::Response::new(reply.take().unwrap()))));
+            Grpc::new(ProstCodec::default()).server_streaming(handler, request).await
+        }};
+    }
+    match operation.as_str() {
+        "RunCommand" => respond!(Err::<(), _>(Status::unauthenticated("this node runs nothing"))),
+        "GetDeployment" => {
+            respond!(Ok(DeploymentDetail { deployment: Some(deployment), ..Default::default() }))
+        }
+        "ListVolumes" => {
+            let Deployment { project, environment, .. } = deployment;
+            let kept = vec![KeptVolume { id: 1, project, environment, ..Default::default() }];
+            respond!(Ok(ListVolumesResponse { kept, ..Default::default() }))
+        }
+        _ => respond!(Ok(())),
+    }
 }
