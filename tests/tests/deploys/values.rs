@@ -37,7 +37,7 @@ fn awkward_values(way: &str) -> Values {
         ("ESCAPES", "back\\slash\\n {{x}} {\"a\": 1} %s %20 + &amp; </textarea>"),
         ("UNICODE", "\u{1f680} ü u\u{308}"),
         ("EMPTY", ""),
-        ("LONG", &"0123456789abcdef".repeat(4096)),
+        ("LONG", &"0123456789 words".repeat(4096)),
     ]
     .map(|(name, value)| (format!("{way}_{name}"), value.to_owned()))
     .into()
