@@ -8,7 +8,7 @@ use temps_tests::cluster::bucket::add_tls_bucket;
 use temps_tests::cluster::deployment::{json_list, json_str};
 use temps_tests::databases::{self, DATABASE, TIMEOUT, query, run, valkey};
 use temps_tests::error::Result;
-use temps_tests::{check, check_eq, wait};
+use temps_tests::{check, check_eq, faults, wait};
 
 use crate::database_backups::check_refusal;
 use crate::volume_backups::create_recovery_key;
@@ -72,6 +72,29 @@ fn removed_databases_are_restored_from_a_bucket() -> Result {
     check_eq!(query(&cluster, DATABASE, COUNT_ORDERS)?, "236", "the restored rows");
     check_eq!(valkey(&cluster, "queue", "get order")?, "7", "the restored key");
     drop(bucket);
+    cluster.close()
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn removed_database_is_restored_from_the_place_that_its_backups_have_left() -> Result {
+    let mut cluster = databases::start_cluster(1)?;
+    create_recovery_key(&cluster)?;
+    let (garage, proxy) = add_tls_bucket(&mut cluster)?;
+    run(&cluster, &format!("create {DATABASE} --backups-to cluster"))?;
+    query(&cluster, DATABASE, CREATE_ORDERS)?;
+    run(&cluster, &format!("backup {DATABASE}"))?;
+    faults::freeze(garage.pid())?;
+    run(&cluster, &format!("update {DATABASE} --backups-to offsite"))?;
+    // A problem from before the removal shortens its wait for the last writes.
+    databases::await_database(&cluster.cli(), "the bucket to fail", |database| {
+        !json_list(database, "problems").is_empty()
+    })?;
+    let id = remove(&cluster, DATABASE)?;
+    faults::thaw(garage.pid())?;
+    run(&cluster, &format!("restore {id} --as {DATABASE}"))?;
+    check_eq!(query(&cluster, DATABASE, COUNT_ORDERS)?, "236", "the restored rows");
+    drop((proxy, garage));
     cluster.close()
 }
 

@@ -38,12 +38,19 @@ fn users(state: &ClusterState, name: &str) -> Vec<String> {
     let volumes = state.volumes.values().filter(uses_it);
     let recovered =
         state.databases.values().filter(|d| d.former_repositories.iter().any(|r| r.destination == name));
+    let moving = crate::databases::all(state).filter(|view| {
+        view.store.previous_backups().is_some_and(|previous| previous.destination.as_deref() == Some(name))
+    });
     let removed = crate::databases::removed::all(state)
         .filter(|removed| removed.database.settings.destination.as_deref() == Some(name));
     (is_only_backup.then(|| "the cluster's settings and secrets".to_owned()).into_iter())
         .chain((destination.is_default || images::depend_on(state, name)).then(|| "the images".to_owned()))
         .chain(volumes.map(|set| format!("the volumes of {} ({})", set.project, set.environment)))
         .chain(recovered.map(|database| format!("the database {} before its recovery", database.name)))
+        .chain(
+            moving
+                .map(|view| format!("the database {} until its new place has a backup", view.database.name)),
+        )
         .chain(removed.map(|removed| format!("the removed database {}", removed.reference())))
         .collect()
 }

@@ -35,7 +35,7 @@ impl<'a> DatabaseView<'a> {
     }
 
     pub(crate) fn is_moving_backups(self) -> bool {
-        matches!(self.store.backup_move, Some(BackupMove::Unproven { .. }))
+        self.store.backup_move == Some(BackupMove::Unproven)
     }
 
     /// Whether the backups must return to the cluster, because their destination cannot get its first backup.

@@ -44,8 +44,8 @@ pub use databases::migration::{
 };
 pub use databases::removed::{DatabaseRemoval, RemovedDatabase};
 pub use databases::store::{
-    BackupMove, DatabaseStore, DiskSpace, OomKill, PartReport, ReplicationReport, RepositoryStatus,
-    Shortages, StoredKey, WalArchiveStatus,
+    BackupMove, DatabaseStore, DiskSpace, OomKill, PartReport, PreviousPlace, ReplicationReport,
+    RepositoryStatus, Shortages, StoredKey, WalArchiveStatus,
 };
 pub use deployments::artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
 pub use deployments::cause::Cause;

@@ -3,28 +3,41 @@
 use std::mem;
 
 use crate::apply::ApplyContext;
-use crate::model::{BackupMove, DatabasePart, DatabaseStore, ProjectId, RepositoryStatus};
+use crate::model::{BackupMove, DatabasePart, DatabaseStore, PreviousPlace, ProjectId, RepositoryStatus};
 use crate::{backups, databases};
 
 impl ApplyContext<'_> {
     pub(super) fn move_backups(&mut self, id: ProjectId) {
         let Some(destination) = self.view(id).due_destination().cloned() else { return };
+        self.leave_backup_place(id);
+        self.store_mut(id).backup_move = Some(BackupMove::Unproven);
+        self.switch_repository(id, Some(destination));
+    }
+
+    /// Empties the record of the backups before their destination changes. After several moves in a row, the
+    /// previous place remains the last one that had a restorable backup.
+    pub(super) fn leave_backup_place(&mut self, id: ProjectId) {
+        let destination = self.database(id).settings.destination.clone();
+        let is_recorded = self.format.keeps_removed_databases();
         let store = self.store_mut(id);
         let (archive, backups) = (store.archive.clone(), mem::take(&mut store.backups));
-        store.backup_move = Some(BackupMove::Unproven { archive, backups });
-        self.switch_repository(id, Some(destination));
+        if is_recorded {
+            store.previous_place.get_or_insert(PreviousPlace { destination, archive, backups });
+        }
     }
 
     pub(super) fn return_backups(&mut self, id: ProjectId) {
         let view = self.view(id);
-        let Some(BackupMove::Unproven { archive, backups }) = view.store.backup_move.clone() else { return };
+        let previous = view.store.previous_place.clone().filter(|_| view.is_moving_backups());
+        let Some(PreviousPlace { destination, archive, backups }) = previous else { return };
         // Without a primary, the destination is not at fault, so the move is repeated later.
         let at_fault = view.database.primary().and(view.database.settings.destination.clone());
         let failure =
             at_fault.map(|destination| BackupMove::Failed { destination, reason: view.backup_failure() });
         let store = self.store_mut(id);
         (store.archive, store.backups, store.backup_move) = (archive, backups, failure);
-        self.switch_repository(id, None);
+        store.previous_place = None;
+        self.switch_repository(id, destination);
     }
 
     /// Requests a backup too, because the repository lacks the WAL that went to the other one.
@@ -37,18 +50,28 @@ impl ApplyContext<'_> {
         (database.settings.destination, database.backup_request) = (destination, index);
     }
 
-    /// Whether a report describes the repository in the cluster, although the backups have left it. Its
-    /// container may send one more report before it restarts.
+    /// Whether a report describes the place that the backups have left. Their container may send one more
+    /// report before it restarts.
     pub(super) fn is_from_former_repository(&self, id: ProjectId, status: &RepositoryStatus) -> bool {
-        matches!(&self.view(id).store.backup_move,
-            Some(BackupMove::Unproven { backups, .. }) if status.oldest.is_some() && status.oldest == backups.oldest)
+        let view = self.view(id);
+        let Some(previous) = view.store.previous_backups() else { return false };
+        // The backups may have returned to the same place, also under another name.
+        let target = |name: &String| self.state.backup_destinations.get(name).map(|found| &found.target);
+        let has_left = match (&previous.destination, &view.database.settings.destination) {
+            (Some(old), Some(new)) => {
+                target(old).zip(target(new)).is_some_and(|(a, b)| !a.has_same_location(b))
+            }
+            (old, new) => old != new,
+        };
+        has_left && status.oldest == previous.backups.oldest
     }
 
-    /// Ends the move once the database can be restored from its destination.
+    /// Ends the move once the database can be restored from the new place.
     pub(super) fn complete_backup_move(&mut self, id: ProjectId) {
         let view = self.view(id);
-        if view.is_moving_backups() && view.store.restorable_span().is_some() {
-            self.store_mut(id).backup_move = None;
+        if view.store.previous_place.is_some() && view.store.restorable_span().is_some() {
+            let store = self.store_mut(id);
+            (store.previous_place, store.backup_move) = (None, None);
         }
     }
 

@@ -12,8 +12,8 @@ use crate::databases::{
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseEngine, DatabaseOrigin, DatabasePart, DatabaseRole,
     DatabaseSettings, DatabaseStore, DeploymentKind, EnvironmentId, FormerRepository, Millis,
-    OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RemovedDatabase, RepositoryStatus,
-    RuntimeKind, Source, Variables, Volume,
+    OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RemovedDatabase, RuntimeKind, Source,
+    Variables, Volume,
 };
 use crate::{backups, databases, recovery, text};
 
@@ -139,7 +139,7 @@ impl ApplyContext<'_> {
             // Only a primary can fill the new repository.
             self.require_primary(id)?;
             self.check_no_restore_from(id)?;
-            self.store_mut(id).backups = RepositoryStatus::default();
+            self.leave_backup_place(id);
             self.store_mut(id).backup_move = None;
             self.store_mut(id).backups_moved_at =
                 self.format.tracks_backup_progress().then_some(self.state.clock);

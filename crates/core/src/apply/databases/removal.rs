@@ -36,11 +36,10 @@ impl ApplyContext<'_> {
             )));
         }
         if database.may_have_backups() && self.format.keeps_removed_databases() {
-            let volumes = self.view(id).environment(DatabasePart::Backups).map(|e| e.id);
             let removal = DatabaseRemoval {
                 requested_at: self.wall_time,
                 deadline: self.state.clock.saturating_add(LAST_BACKUP_TIMEOUT),
-                volumes: volumes.filter(|_| database.settings.destination.is_none()),
+                volumes: self.view(id).environment(DatabasePart::Backups).map(|e| e.id),
             };
             let index = self.index;
             let database = self.database_mut(id);
@@ -63,17 +62,27 @@ impl ApplyContext<'_> {
 
     /// Runs when the project of a database has been deleted.
     pub(super) fn retire_database(&mut self, id: ProjectId) {
-        let (database, store) = (self.database(id).clone(), self.view(id).store);
+        let (mut database, store) = (self.database(id).clone(), self.view(id).store);
+        // A move that has produced no restorable backup is undone, so that a restore finds the earlier ones.
+        let (archive, backups) = match store.previous_backups() {
+            Some(previous) => {
+                database.settings.destination.clone_from(&previous.destination);
+                database.settings.keeps_backups_in_cluster &= previous.destination.is_none();
+                (&previous.archive, &previous.backups)
+            }
+            None => (&store.archive, &store.backups),
+        };
         let store = DatabaseStore {
-            archive: store.archive.clone(),
-            backups: store.backups.clone(),
+            archive: archive.clone(),
+            backups: backups.clone(),
             backups_moved_at: store.backups_moved_at,
             ..DatabaseStore::default()
         };
         self.state.databases.remove(&id);
         self.state.database_stores.remove(&id);
         // The keys stay even if no backup is recorded, because the record starts empty in each new place.
-        let Some(removal) = database.removal else { return };
+        let Some(mut removal) = database.removal else { return };
+        removal.volumes = removal.volumes.filter(|_| database.settings.destination.is_none());
         let expires_at = self.state.clock.saturating_add(u64::from(database.settings.keep_days) * DAY);
         let database = Database { copies: [].into(), lock_holder: None, problems: Vec::new(), ..database };
         self.state

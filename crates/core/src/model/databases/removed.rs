@@ -13,7 +13,7 @@ pub struct DatabaseRemoval {
     pub requested_at: Millis,
     /// When the database is stopped even if its last writes are not saved, on the cluster clock.
     pub deadline: Millis,
-    /// The environment whose volume has the backups. `None` if they are in a bucket.
+    /// The environment whose volume may have backups. In a [`RemovedDatabase`], `None` if they are in a bucket.
     pub volumes: Option<EnvironmentId>,
 }
 

@@ -21,6 +21,10 @@ pub struct DatabaseStore {
     pub backups_moved_at: Option<Millis>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_move: Option<BackupMove>,
+    /// The place that the backups have left, until their new place has a restorable backup. Recorded since log
+    /// format 23.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_place: Option<PreviousPlace>,
     /// The last OOM kill of one of the database's copies. Cleared when the memory limit is raised.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_kill: Option<OomKill>,
@@ -29,13 +33,22 @@ pub struct DatabaseStore {
     pub positions: BTreeMap<CopyId, (u64, u64)>,
 }
 
+/// A place that a database's backups have left, with its status at that time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousPlace {
+    /// `None` for the volume in the cluster.
+    pub destination: Option<String>,
+    pub archive: WalArchiveStatus,
+    pub backups: RepositoryStatus,
+}
+
 /// The state of an automatic move of a database's backups from the cluster to a destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupMove {
-    /// The destination has no restorable backup yet. The fields describe the repository in the cluster, to
-    /// which the backups return if the destination does not work.
-    Unproven { archive: WalArchiveStatus, backups: RepositoryStatus },
+    /// The destination has no restorable backup yet. If it does not work, the backups return to
+    /// [`DatabaseStore::previous_place`].
+    Unproven,
     /// The backups have returned to the cluster. `reason` is the failure that their container reported.
     Failed { destination: String, reason: Option<String> },
     /// The backups may be in the cluster by a choice from before log format 23, which was not recorded. They stay
@@ -166,6 +179,11 @@ impl DatabaseStore {
     pub fn restorable_span(&self) -> Option<(Millis, Millis)> {
         let oldest = self.backups.oldest.filter(|oldest| *oldest <= self.archive.marker)?;
         Some((oldest, self.archive.until))
+    }
+
+    /// Returns the previous place if it has backups, which are then the newest ones of the database.
+    pub(crate) fn previous_backups(&self) -> Option<&PreviousPlace> {
+        self.previous_place.as_ref().filter(|place| place.backups.oldest.is_some())
     }
 }
 

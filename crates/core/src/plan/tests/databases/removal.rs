@@ -1,12 +1,13 @@
 //! A removed database stays restorable for its retention period, and is then forgotten.
 
 use super::{Cluster, PRIMARY, copy, request};
+use crate::backups::usage::harm_of_abandoning;
 use crate::command::{Command, DatabaseChanges, DatabaseRequest, NewDatabase, StoreWrite, VolumeCommand};
 use crate::databases::{self, removed};
 use crate::invariants;
 use crate::model::{
-    Artifact, DAY, DatabasePart, Deletion, EnvironmentId, Instance, Millis, RepositoryStatus,
-    WalArchiveStatus,
+    Artifact, DAY, DatabasePart, Deletion, EnvironmentId, Instance, Millis, RemovedDatabase,
+    RepositoryStatus, WalArchiveStatus,
 };
 use crate::nodes::assignment::assignment;
 
@@ -36,8 +37,7 @@ impl Cluster {
         let Instance { environment, node, .. } = *cluster.database().instance(DatabasePart::Backups).unwrap();
         let volumes = [("backups".to_owned(), None)].into();
         cluster.write(Command::Volumes(VolumeCommand::Found { environment, node, generation: 0, volumes }));
-        let status = RepositoryStatus { oldest: Some(cluster.now), ..RepositoryStatus::default() };
-        assert!(cluster.store(DatabasePart::Backups, StoreWrite::Backups(status)));
+        cluster.report_backup(cluster.now);
         cluster.archive();
         cluster.advance(10_000);
         (cluster, environment)
@@ -49,6 +49,23 @@ impl Cluster {
         cluster.archive();
         cluster.advance(60_000);
         (cluster, environment)
+    }
+
+    fn report_backup(&mut self, oldest: Millis) {
+        let status = RepositoryStatus { oldest: Some(oldest), ..RepositoryStatus::default() };
+        assert!(self.store(DatabasePart::Backups, StoreWrite::Backups(status)));
+    }
+
+    fn move_backups_to(&mut self, place: &str) {
+        let changes = DatabaseChanges { destination: Some(place.to_owned()), ..DatabaseChanges::default() };
+        self.write(request(DatabaseRequest::Update { changes, context: None }));
+    }
+
+    /// Removes the database without saving its last writes, and returns its record.
+    fn remove_and_find(&mut self) -> RemovedDatabase {
+        self.write(request(DatabaseRequest::Remove));
+        self.advance(11 * 60_000);
+        removed::find(&self.state, REFERENCE).unwrap().clone()
     }
 
     fn promote_first_copy(&mut self) {
@@ -166,6 +183,44 @@ fn keys_stay_although_no_backup_is_recorded() {
     cluster.write(request(DatabaseRequest::Remove));
     cluster.advance(11 * 60_000);
     assert!(removed::find(&cluster.state, REFERENCE).is_some());
+}
+
+#[test]
+fn restore_reads_the_cluster_if_the_bucket_got_no_backup() {
+    let (mut cluster, environment) = Cluster::with_backed_up_database();
+    let span = cluster.database().store.restorable_span();
+    cluster.move_backups_to("cluster");
+    cluster.add_bucket("temps");
+    cluster.move_backups_to("offsite");
+    cluster.advance(5_000);
+    cluster.archive();
+    assert_eq!(cluster.remove_and_find().store.restorable_span(), span);
+    cluster.write(creation(Some((REFERENCE, None))));
+    cluster.build_everywhere('e');
+    cluster.advance(5_000);
+    assert_eq!(cluster.lender(), Some(environment));
+}
+
+#[test]
+fn removed_database_keeps_the_bucket_until_its_new_place_has_a_backup() {
+    for has_new_backup in [false, true] {
+        let (mut cluster, _) = Cluster::with_backed_up_database();
+        cluster.add_bucket("temps");
+        cluster.advance(5_000);
+        cluster.report_backup(1);
+        cluster.move_backups_to("cluster");
+        cluster.advance(5_000);
+        // With the same oldest backup, this is a late report of the bucket.
+        cluster.report_backup(if has_new_backup { 2 } else { 1 });
+        let is_used = |cluster: &Cluster, user: &str| {
+            harm_of_abandoning(&cluster.state, "offsite", &[]).is_some_and(|harm| harm.text.contains(user))
+        };
+        assert_eq!(is_used(&cluster, "the database db"), !has_new_backup);
+        let removed = cluster.remove_and_find();
+        assert_eq!(removed.database.settings.destination.is_none(), has_new_backup);
+        assert_eq!(removed.removal.volumes.is_some(), has_new_backup);
+        assert_eq!(is_used(&cluster, REFERENCE), !has_new_backup);
+    }
 }
 
 #[test]
