@@ -18,7 +18,6 @@ pub(crate) fn client_from_settings(settings: &Settings) -> Result<Client, Failur
 }
 
 pub(crate) fn token_from_settings(settings: &Settings) -> Result<ApiToken, Failure> {
-    settings.check_cluster()?;
     let token = settings.token()?.ok_or_else(|| settings.not_logged_in_error())?;
     parse_token(&token.value, &token.origin)
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use temps_identity::files::exposed_mode;
+use temps_identity::token::ApiToken;
 
 use super::user_file::write_private_file;
 use crate::exit::{Code, Failure};
@@ -51,6 +52,12 @@ impl Credentials {
         toml::from_str(&text).map_err(|_| {
             Failure::other(format!("{} is corrupt", path.display())).help("delete it and log in again")
         })
+    }
+
+    /// Returns the token of `context` if it belongs to another cluster than `token`.
+    pub(crate) fn of_other_cluster(&self, context: &str, token: &ApiToken) -> Option<ApiToken> {
+        let saved: ApiToken = self.tokens.get(context)?.parse().ok()?;
+        (saved.fingerprint() != token.fingerprint()).then_some(saved)
     }
 
     pub(crate) fn store(&self, path: &Path) -> Result<(), Failure> {

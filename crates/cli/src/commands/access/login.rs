@@ -71,16 +71,13 @@ pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -
 /// Copies a context to a free name if it belongs to another cluster than `token`, because its token may be the only
 /// one of that cluster.
 fn keep_other_cluster(console: &mut Console, context: &str, token: &ApiToken) -> Result<(), Failure> {
-    let tokens = Credentials::load(&console.settings.paths.credentials)?.tokens;
-    let saved = tokens.get(context).and_then(|text| text.parse::<ApiToken>().ok());
+    let credentials = Credentials::load(&console.settings.paths.credentials)?;
+    let saved = credentials.of_other_cluster(context, token);
     let contexts = &console.settings.user_file.contexts;
     let Some((saved, Context { endpoints })) = saved.zip(contexts.get(context).cloned()) else {
         return Ok(());
     };
-    if saved.fingerprint() == token.fingerprint() {
-        return Ok(());
-    }
-    let is_free = |name: &str| tokens.get(name).is_none_or(|text| *text == saved.reveal());
+    let is_free = |name: &str| credentials.tokens.get(name).is_none_or(|text| *text == saved.reveal());
     let name = first_free(&format!("{context}-previous"), is_free);
     save(console, &name, endpoints, &saved)?;
     console.screen.note(&escape(&format!(

@@ -240,7 +240,6 @@ async fn load(
             .help("use `temps databases create` and `temps secrets set`"));
     }
     let application = Application { project: &project, environment };
-    file.apply_overload_defaults();
     let context = &context::resolve(directory, &mut file.build)?;
     let input = ProjectInput { directory: context, file: &file, missing_file: None };
     let plan = &build_plan::choose(input, AvailableRuntimes::Both)?;

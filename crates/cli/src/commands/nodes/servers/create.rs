@@ -203,11 +203,8 @@ fn log_in(
     nodes: &[NewNode],
     token: &ApiToken,
 ) -> Result<(), Failure> {
-    let tokens = Credentials::load(&console.settings.paths.credentials)?.tokens;
-    let is_free = |context: &str| {
-        let saved = tokens.get(context).and_then(|text| text.parse::<ApiToken>().ok());
-        saved.is_none_or(|saved| saved.fingerprint() == token.fingerprint())
-    };
+    let credentials = Credentials::load(&console.settings.paths.credentials)?;
+    let is_free = |context: &str| credentials.of_other_cluster(context, token).is_none();
     let current = console.settings.context();
     let context = match (&current.origin, &args.domain) {
         _ if args.backups.rehearse => REHEARSAL_CONTEXT,
