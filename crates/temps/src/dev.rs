@@ -217,7 +217,7 @@ fn print_summary(nodes: &[DevNode], token: &ApiToken, setup_code: &str, is_trial
             node.name,
             node.control_addr(),
             node.ports.http,
-            node.dir.join("server.log").display()
+            node.log_file().display()
         )?;
     }
     writeln!(out, "\nIn another terminal:\n")?;

@@ -30,6 +30,8 @@ pub(super) struct DevNode {
     pub(super) dir: PathBuf,
     pub(super) ports: NodePorts,
     pub(super) server: Option<Child>,
+    /// The size of the log when the server last started.
+    log_offset: usize,
     uses_docker: bool,
     /// Whether the node's data is discarded on exit.
     is_temporary: bool,
@@ -56,6 +58,7 @@ impl DevNode {
             dir,
             ports,
             server: None,
+            log_offset: 0,
             uses_docker: arguments.docker,
             is_temporary: arguments.data_dir.is_none(),
         })
@@ -70,7 +73,8 @@ impl DevNode {
     }
 
     pub(super) fn start(&mut self, extra_flags: &[String]) -> Result<()> {
-        let log = fs::OpenOptions::new().create(true).append(true).open(self.dir.join("server.log"))?;
+        let log = fs::OpenOptions::new().create(true).append(true).open(self.log_file())?;
+        self.log_offset = usize::try_from(log.metadata()?.len())?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("server").arg("--config").arg(self.dir.join("server.toml")).args(extra_flags);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -90,7 +94,10 @@ impl DevNode {
         let deadline = Instant::now() + START_TIMEOUT;
         while !is_ready() {
             if let Some(status) = self.exit_status()? {
-                bail!("{} exited ({status}); see {}", self.name, self.dir.join("server.log").display());
+                // Quote the error, because a temporary cluster deletes its logs.
+                let log = fs::read(self.log_file()).unwrap_or_default();
+                let log = String::from_utf8_lossy(log.get(self.log_offset..).unwrap_or_default());
+                bail!("{} could not start ({status}): {}", self.name, exit_reason(&log));
             }
             ensure!(
                 Instant::now() < deadline,
@@ -129,6 +136,10 @@ impl DevNode {
         }
     }
 
+    pub(super) fn log_file(&self) -> PathBuf {
+        self.dir.join("server.log")
+    }
+
     fn edge_pid_file(&self) -> PathBuf {
         self.dir.join("edge.pid")
     }
@@ -137,6 +148,10 @@ impl DevNode {
         if let Ok(text) = fs::read_to_string(self.edge_pid_file()) {
             let pid: i32 = text.trim().parse()?;
             edge::stop(pid, &self.dir, EDGE_STOP_GRACE);
+        }
+        // A node without an identity has started no instances.
+        if !self.is_member() {
+            return Ok(());
         }
         if self.uses_docker {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -158,6 +173,13 @@ impl DevNode {
     }
 }
 
+/// Returns the error with which a server exited, or else the last line of its log.
+fn exit_reason(log: &str) -> &str {
+    let log = log.trim_end();
+    let error = log.rsplit_once("\ntemps: ").map(|(_, error)| error).or_else(|| log.strip_prefix("temps: "));
+    error.or_else(|| log.lines().next_back()).unwrap_or("its log is empty")
+}
+
 /// Returns the path of the node ID file, which exists once the node belongs to a cluster.
 pub(super) fn node_id_file(dir: &Path) -> PathBuf {
     dir.join("identity").join("node.id")
@@ -167,4 +189,24 @@ pub(super) fn node_id_file(dir: &Path) -> PathBuf {
 pub(super) fn saved_control_port(dir: &Path) -> Option<u16> {
     let config = config::read(Some(&dir.join("server.toml"))).ok()?;
     config.listen.filter(|_| node_id_file(dir).exists()).map(|address| address.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::exit_reason;
+
+    #[test]
+    fn exit_reason_is_the_whole_error_or_the_last_line() {
+        for (log, reason) in [
+            ("temps: there is no socket\n", "there is no socket"),
+            (
+                "INFO temps: starting\ntemps: there is no socket\nstart Docker\n",
+                "there is no socket\nstart Docker",
+            ),
+            ("INFO starting\nout of memory\n", "out of memory"),
+            ("", "its log is empty"),
+        ] {
+            assert_eq!(exit_reason(log), reason);
+        }
+    }
 }
