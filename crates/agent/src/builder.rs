@@ -4,10 +4,12 @@
 //! is dropped, the engine cancels the build and removes its container. Build logs are stored like instance
 //! logs until the cluster prunes the deployment. This module does not know what the image is used for.
 
+mod base_images;
 mod buildkit;
 mod cache;
 mod context;
 mod dockerfile;
+mod legacy;
 mod log;
 mod nextjs;
 mod resources;
@@ -20,12 +22,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use bollard::auth::DockerCredentials;
-use bollard::body_try_stream;
 use bollard::errors::Error;
-use bollard::models::BuildInfo;
-use bollard::query_parameters::BuildImageOptions;
-use futures_util::StreamExt;
 use parking_lot::Mutex;
 use temps_core::model::{Artifact, BuildOptions, DeploymentId, Millis, NodeId, Redacted, Source};
 use temps_core::nodes::assignment::BuildTask;
@@ -38,14 +35,14 @@ pub use nextjs::ClusterKeys;
 use crate::build::{Build, BuildError, OnBuilt};
 use crate::images::{
     CLUSTER_LABEL, ExportError, FailedPulls, ImageManager, NODE_LABEL, classify_error, is_unavailable,
-    long_timeout_client, with_watchdog,
+    with_watchdog,
 };
 use crate::mask::SecretMask;
 use crate::runtime::docker::{Advice, DockerRuntime, Engine, EngineError, Limitation};
 use crate::store::{FREE_SPACE_MARGIN, Store};
 use buildkit::{BuildRequest, Session, SessionCredentials};
 use cache::CacheKeys;
-use context::BuildContext;
+use context::{BuildContext, DockerfileEdit};
 use log::BuildLog;
 
 /// Minimum delay between attempts to remove layers that are still in use.
@@ -54,6 +51,7 @@ const LAYER_REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// version on, a build that gets no session fails instead of falling back to the legacy builder. That builder
 /// shares its cache between projects, so the fallback would silently turn off the isolation of builds.
 const DEPRECATES_SESSIONS: u32 = 29;
+const OUTDATED_BASE_WARNING: &str = "warning: cannot pull a base image; this node's copy may be outdated";
 
 #[derive(Debug)]
 pub struct DockerBuilder {
@@ -212,7 +210,7 @@ impl DockerBuilder {
         let dockerfile_text = dockerfile::read(task, &path, dockerfile).await;
         if let Err(reason) = dockerfile::check_preview(task, dockerfile, &dockerfile_text, source_options) {
             // A damaged context is not the Dockerfile's fault.
-            self.open_context(&path, &context.digest, None).await?;
+            self.open_context(&path, &context.digest, DockerfileEdit::default()).await?;
             return Err(BuildFailure::Failed(reason));
         }
         let options = self.keys.options(task, source_options, &context.digest, &dockerfile_text);
@@ -235,7 +233,8 @@ impl DockerBuilder {
             .await
             .map_err(|error| interrupted_failure(&error.to_string()))?;
         let limiter = self.start_limiter(&dockerfile_text, &options, log).await;
-        let build_future = self.build_with_retries(request, task, (&path, &context.digest), log);
+        let build_future =
+            self.build_with_retries(request, task, &dockerfile_text, (&path, &context.digest), log);
         let result = tokio::time::timeout(Duration::from_millis(timeout_ms), build_future)
             .await
             .unwrap_or_else(|_| {
@@ -253,29 +252,34 @@ impl DockerBuilder {
         &self,
         mut request: BuildRequest<'_>,
         task: &BuildTask,
+        dockerfile_text: &str,
         (path, digest): (&Path, &str),
         log: &mut BuildLog,
     ) -> Result<String, BuildFailure> {
-        let mut strip_syntax_from = None;
+        let mut edit = DockerfileEdit { path: request.dockerfile.to_owned(), ..DockerfileEdit::default() };
+        if task.is_preview {
+            edit.replacement = Some(self.pin_base_images(&request, dockerfile_text, log).await?);
+            // A pull could replace a checked image that has no digest.
+            request.pull = false;
+        }
         let mut has_emptied_cache = false;
-        let must_pull = request.no_cache || request.options.pull;
         loop {
-            let context = self.open_context(path, digest, strip_syntax_from).await?;
+            let context = self.open_context(path, digest, edit.clone()).await?;
             let disk = self.images.engine_disk().await;
             let outcome = tokio::select! {
                 result = self.build_image(&request, task, context, log) => Ok(result),
                 reason = self.wait_for_full_disk(task, disk) => Err(reason),
             };
             match outcome {
-                Ok(Err(_)) if log.steps.frontend_missing && strip_syntax_from.is_none() => {
-                    strip_syntax_from = Some(request.dockerfile);
+                Ok(Err(_)) if log.steps.frontend_missing && !edit.strip_syntax => {
+                    edit.strip_syntax = true;
                     log.write_status(
                         "the frontend named by `# syntax=` cannot be fetched; using the engine's built-in frontend",
                     );
                 }
-                Ok(Err(_)) if log.steps.base_missing && request.pull && !must_pull => {
+                Ok(Err(_)) if log.steps.base_missing && request.pull && !request.must_pull() => {
                     request.pull = false;
-                    log.write_status("warning: cannot pull a base image; this node's copy may be outdated");
+                    log.write_status(OUTDATED_BASE_WARNING);
                 }
                 Ok(result) => return result,
                 Err(reason) => {
@@ -293,9 +297,9 @@ impl DockerBuilder {
         &self,
         path: &Path,
         digest: &str,
-        strip_syntax_from: Option<&str>,
+        edit: DockerfileEdit,
     ) -> Result<BuildContext, BuildFailure> {
-        context::open(path.to_owned(), digest, strip_syntax_from).await.map_err(|error| match error {
+        context::open(path.to_owned(), digest, edit).await.map_err(|error| match error {
             context::OpenError::Damaged => {
                 self.store.mark_unavailable(digest);
                 BuildFailure::Transient(
@@ -364,34 +368,6 @@ impl DockerBuilder {
         Err(BuildFailure::Failed(log.steps.describe_error(&reason)))
     }
 
-    /// Builds with the legacy builder, for engines without BuildKit.
-    async fn run_legacy_builder(
-        &self,
-        request: &BuildRequest<'_>,
-        logins: Option<HashMap<String, DockerCredentials>>,
-        context: BuildContext,
-        log: &mut BuildLog,
-    ) -> Result<(), Error> {
-        let docker = long_timeout_client(&self.engine).await.map_err(io::Error::from)?;
-        let options = BuildImageOptions {
-            dockerfile: request.dockerfile.to_owned(),
-            labels: Some(request.labels.clone()),
-            buildargs: Some(request.options.args.clone().into_iter().collect()),
-            target: request.options.target.clone().unwrap_or_default(),
-            pull: (request.no_cache || request.options.pull).then(|| "1".to_owned()),
-            nocache: request.no_cache,
-            rm: true,
-            forcerm: true,
-            ..BuildImageOptions::default()
-        };
-        let mut messages =
-            Box::pin(docker.build_image(options, logins, Some(body_try_stream(context.chunks))));
-        while let Some(message) = messages.next().await {
-            handle_build_info(message?, log);
-        }
-        Ok(())
-    }
-
     fn labels(&self, task: &BuildTask) -> HashMap<String, String> {
         HashMap::from([
             (CLUSTER_LABEL.to_owned(), self.cluster.clone()),
@@ -409,26 +385,6 @@ fn transient_failure(error: EngineError) -> BuildFailure {
 
 fn interrupted_failure(reason: &str) -> BuildFailure {
     BuildFailure::Transient(format!("the build was interrupted: {reason}"))
-}
-
-/// Records one progress message from the legacy builder.
-fn handle_build_info(info: BuildInfo, log: &mut BuildLog) {
-    if let Some(text) = info.stream {
-        log.write(&text);
-    }
-    if let Some(status) = info.status
-        && info.progress_detail.is_none_or(|detail| detail.current.is_none())
-    {
-        // A base image is being pulled. Log its status lines, but not its progress bars.
-        let line = match info.id {
-            Some(id) => format!("{id}: {status}"),
-            None => status,
-        };
-        log.write_status(&line);
-    }
-    if let Some(id) = info.aux.and_then(|aux| aux.id) {
-        log.steps.set_image(id);
-    }
 }
 
 #[async_trait]

@@ -7,6 +7,7 @@
 //! from it.
 
 mod archive;
+mod base_image;
 mod blobs;
 mod build_cache;
 mod export;
@@ -42,6 +43,7 @@ use bollard::models::SystemInfo;
 use temps_core::model::{Artifact, NodeId};
 use temps_ledger::Ledger;
 
+pub(crate) use base_image::BaseImage;
 pub use export::ExportError;
 pub use find::{FindError, FoundImage};
 pub(crate) use key::NodeKey;

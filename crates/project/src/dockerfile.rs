@@ -1,8 +1,10 @@
 //! Parses a Dockerfile for facts about its image. Settings that come from a base image are not known here.
 
+pub mod base_images;
 pub mod engine_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use temps_core::container_data::is_within;
 
@@ -53,6 +55,14 @@ pub(crate) struct CopiedPath {
     pub(crate) is_from_stage: bool,
 }
 
+/// An instruction without comments, on one line.
+#[derive(Debug, PartialEq, Eq)]
+struct Instruction {
+    text: String,
+    /// The indexes of its lines in the Dockerfile.
+    lines: Range<usize>,
+}
+
 /// Returns the text of a Dockerfile, which is empty if the file cannot be read.
 #[must_use]
 pub fn read(directory: &Directory, path: &str) -> String {
@@ -76,7 +86,7 @@ impl Dockerfile {
         let (mut stages, mut defaults) = (BTreeMap::new(), BTreeMap::new());
         let mut stage_name = String::new();
         let mut stage_count = 0;
-        for line in instructions(text, escape_character(text)) {
+        for Instruction { text: line, .. } in instructions(text) {
             let Some((instruction, arguments)) = line.split_once(char::is_whitespace) else { continue };
             let words = split(&substitute(arguments, [&file.image.variables, values, &defaults]));
             match instruction.to_ascii_uppercase().as_str() {
@@ -157,17 +167,40 @@ impl Stage {
     }
 }
 
-/// Returns the instructions without comments, each on one line. The lines of a here-document count as instructions.
-fn instructions(text: &str, escape: char) -> Vec<String> {
-    let (mut instructions, mut pending) = (Vec::new(), String::new());
-    let is_code = |line: &&str| !line.is_empty() && !line.trim_start().starts_with('#');
-    for line in lines(text).map(str::trim_end).filter(is_code) {
-        match line.strip_suffix(escape) {
-            Some(start) => pending.push_str(start),
-            None => instructions.push((std::mem::take(&mut pending) + line).trim().to_owned()),
-        }
+/// Returns the instructions. The lines of a here-document count as instructions.
+fn instructions(text: &str) -> Vec<Instruction> {
+    let escape = escape_character(text);
+    join_lines(text, |line| line.strip_suffix(escape))
+}
+
+/// Returns the instructions in each way that an engine may read them. Whether it honours `# escape=` depends on the
+/// lines before that, on the frontend's version, and on whether a retry has blanked `# syntax=`. Only old frontends
+/// continue a line that ends in two escape characters.
+fn readings(text: &str) -> impl Iterator<Item = Vec<Instruction>> {
+    let backtick = directives(text, "escape").any(|value| value == "`").then_some('`');
+    backtick.into_iter().chain(['\\']).flat_map(move |escape| {
+        [
+            join_lines(text, |line| line.strip_suffix(escape)),
+            join_lines(text, |line| line.strip_suffix(escape).filter(|start| !start.ends_with(escape))),
+        ]
+    })
+}
+
+/// `continued` returns a line without its escape character, if the instruction continues on the next line.
+fn join_lines(text: &str, continued: impl Fn(&str) -> Option<&str>) -> Vec<Instruction> {
+    let (mut instructions, mut pending) = (Vec::new(), None);
+    let is_code = |(_, line): &(usize, &str)| !line.is_empty() && !line.trim_start().starts_with('#');
+    for (index, line) in lines(text).map(str::trim_end).enumerate().filter(is_code) {
+        let start = continued(line);
+        let instruction = pending.get_or_insert(Instruction { text: String::new(), lines: index..index });
+        instruction.text.push_str(start.unwrap_or(line));
+        instruction.lines.end = index + 1;
+        instructions.extend(pending.take_if(|_| start.is_none()));
     }
-    instructions.extend((!pending.is_empty()).then(|| pending.trim().to_owned()));
+    instructions.extend(pending);
+    for instruction in &mut instructions {
+        instruction.text = instruction.text.trim().to_owned();
+    }
     instructions
 }
 

@@ -73,6 +73,11 @@ pub(super) struct BuildRequest<'a> {
 }
 
 impl BuildRequest<'_> {
+    /// Whether the build fails if a base image cannot be pulled, instead of using the node's copy.
+    pub(super) fn must_pull(&self) -> bool {
+        self.no_cache || self.options.pull
+    }
+
     fn uri(&self, session: &Session, context_server: Option<&ContextServer>) -> Result<String, Error> {
         let mut query = vec![
             ("version", "2".to_owned()),

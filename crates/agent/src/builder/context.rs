@@ -29,6 +29,15 @@ pub(super) struct BuildContext {
     pub(super) archive_error: ErrorSlot,
 }
 
+/// Changes that the engine's copy of the Dockerfile gets.
+#[derive(Clone, Debug, Default)]
+pub(super) struct DockerfileEdit {
+    pub(super) path: String,
+    pub(super) replacement: Option<String>,
+    /// Whether to blank the `# syntax=` directive.
+    pub(super) strip_syntax: bool,
+}
+
 /// Shared slot for an error that is found while the archive is streamed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ErrorSlot(Arc<Mutex<Option<String>>>);
@@ -47,12 +56,10 @@ impl From<io::Error> for OpenError {
 
 /// Starts streaming the file at `path`. Verifies its digest first, so that the engine never builds from
 /// corrupt content.
-///
-/// `strip_syntax_from` names a Dockerfile whose `# syntax=` directive should be blanked out.
 pub(super) async fn open(
     path: PathBuf,
     digest: &str,
-    strip_syntax_from: Option<&str>,
+    edit: DockerfileEdit,
 ) -> Result<BuildContext, OpenError> {
     if hash_file(path.clone()).await? != digest {
         return Err(OpenError::Damaged);
@@ -60,9 +67,8 @@ pub(super) async fn open(
     let (tx, rx) = mpsc::channel(MAX_BUFFERED_CHUNKS);
     let archive_error = ErrorSlot::default();
     let error_slot = archive_error.clone();
-    let dockerfile = strip_syntax_from.map(str::to_owned);
     tokio::task::spawn_blocking(move || {
-        if let Err(error) = unpack(path, dockerfile, &tx) {
+        if let Err(error) = unpack(path, edit, &tx) {
             *error_slot.0.lock() = Some(format!("the source is not a valid build archive: {error}"));
             // Fail the stream so that the engine does not treat a truncated archive as complete.
             let _ = tx.blocking_send(Err(error));
@@ -80,9 +86,9 @@ impl ErrorSlot {
     }
 }
 
-fn unpack(path: PathBuf, dockerfile: Option<String>, tx: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
+fn unpack(path: PathBuf, edit: DockerfileEdit, tx: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {
     let reader = decompress(File::open(path)?)?;
-    let mut reader = TarRewriter::new(reader, wall_clock() / 1000, dockerfile);
+    let mut reader = TarRewriter::new(reader, wall_clock() / 1000, edit);
     let mut bytes_sent: u64 = 0;
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);

@@ -129,6 +129,7 @@ impl Found {
 /// Whether readers of tar archives can disagree about the entry's names or about where it ends.
 fn is_ambiguous(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<bool> {
     let (kind, size) = (entry.header().entry_type(), entry.size());
+    let header_size = entry.header().entry_size()?;
     let path = entry.path_bytes().into_owned();
     let target = entry.link_name_bytes().map(|name| name.into_owned());
     let has_content = (kind.is_file() || kind.is_gnu_sparse()) && !path.ends_with(b"/");
@@ -141,7 +142,7 @@ fn is_ambiguous(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<bool> {
         let differs = match extension.key_bytes() {
             b"path" => value != path.as_slice(),
             b"linkpath" => Some(value) != target.as_deref(),
-            b"size" => value != size.to_string().as_bytes(),
+            b"size" => value != header_size.to_string().as_bytes(),
             key => key.starts_with(b"GNU.sparse."),
         };
         if differs {

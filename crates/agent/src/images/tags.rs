@@ -20,10 +20,13 @@ pub(crate) fn is_internal_image(reference: &str) -> bool {
     if let Some((repository, _)) = loopback_path(reference).and_then(|path| path.split_once('/')) {
         return is_cluster_repository(repository);
     }
+    short_name(reference).split([':', '@']).next().is_some_and(is_cluster_repository)
+}
+
+/// Returns a reference without the prefixes that engines add by default.
+pub(super) fn short_name(reference: &str) -> &str {
     let default_prefixes = ["docker.io/", "index.docker.io/", "localhost/", "library/"];
-    let name =
-        default_prefixes.iter().fold(reference, |name, prefix| name.strip_prefix(prefix).unwrap_or(name));
-    name.split([':', '@']).next().is_some_and(is_cluster_repository)
+    default_prefixes.iter().fold(reference, |name, prefix| name.strip_prefix(prefix).unwrap_or(name))
 }
 
 /// Returns the rest of a reference to a registry on the loopback interface.

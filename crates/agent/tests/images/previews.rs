@@ -57,6 +57,7 @@ async fn dockerfile_of_a_preview_makes_the_engine_request_nothing() {
         (format!("FROM scratch\nCOPY <<EOF /text\nline \\\nEOF\n{add}"), "`RUN`"),
         (format!("# syntax={address}/frontend\nFROM scratch"), "`RUN`"),
         (format!("FROM {address}/base"), "registry"),
+        (format!("ARG BASE={address}/base\nFROM $BASE"), "registry"),
         (format!("FROM scratch\n{}{add}", "# A long comment\n".repeat(70_000)), "less than 1MB"),
     ] {
         check_refused(&fixture, &dockerfile, advice).await;
@@ -71,16 +72,44 @@ async fn dockerfile_of_a_preview_makes_the_engine_request_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Docker"]
 async fn base_image_cannot_download_for_a_preview() {
-    let (mut fixture, (address, _)) = (Fixture::new().await, serve().await);
+    let (mut fixture, (address, connections)) = (Fixture::new().await, serve().await);
     let dockerfile =
         format!("FROM scratch\nCOPY tool /\nENV URL=http://{address}/file\nONBUILD ADD $URL /file");
-    let base = build(&fixture, &dockerfile, false).await.expect("built");
-    let name = format!("base-{}", fixture.cluster);
+    let name = tag_base(&mut fixture, "downloads", &dockerfile).await;
+
+    for dockerfile in [
+        format!("FROM {name}"),
+        format!("ARG BASE={name}\nFROM $BASE"),
+        format!("FROM scratch\nCOPY --from={name} /tool /tool"),
+        format!("FROM scratch\nRUN --mount=from={name},target=/base [\"/base/tool\"]"),
+    ] {
+        check_refused(&fixture, &dockerfile, "has an `ONBUILD` instruction").await;
+    }
+    assert_eq!(connections.load(Ordering::SeqCst), 0);
+
+    build(&fixture, &format!("FROM {name}"), false).await.expect("production may download");
+    assert_ne!(connections.swap(0, Ordering::SeqCst), 0);
+    check_refused(&fixture, &format!("FROM {name}"), "`RUN`").await;
+    assert_eq!(connections.load(Ordering::SeqCst), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Docker"]
+async fn preview_is_built_from_the_checked_base_image() {
+    let mut fixture = Fixture::new().await;
+    let name = tag_base(&mut fixture, "copies", "FROM scratch\nCOPY tool /\nONBUILD COPY Dockerfile /").await;
+    // The engine would refuse the empty name in the unused stage, so this builds only in its rewritten form.
+    let dockerfile = format!("ARG BASE={name}\nFROM $UNSET AS unused\nFROM $BASE");
+    let image = build(&fixture, &dockerfile, true).await.expect("built");
+    assert_eq!(fixture.layers(image_id(&image)).await.len(), 2);
+}
+
+/// Builds an image, and tags it as an operator would. Returns its name.
+async fn tag_base(fixture: &mut Fixture, prefix: &str, dockerfile: &str) -> String {
+    let base = build(fixture, dockerfile, false).await.expect("built");
+    let name = format!("{prefix}-{}", fixture.cluster);
     let options = TagImageOptions { repo: Some(name.clone()), tag: Some("latest".to_owned()) };
     fixture.docker.tag_image(image_id(&base), Some(options)).await.expect("tagged");
     fixture.foreign_images.push(name.clone());
-
-    check_refused(&fixture, &format!("FROM {name}"), "`RUN`").await;
-    build(&fixture, &format!("FROM {name}"), false).await.expect("production may download");
-    check_refused(&fixture, &format!("FROM {name}"), "`RUN`").await;
+    name
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use temps_core::text::sanitize;
 
-use super::{directives, instructions};
+use super::{base_images, directives, readings};
 use crate::pattern::{Pattern, capture, is_match};
 
 /// The build argument that overrides `# syntax=`.
@@ -15,7 +15,7 @@ const DOCKERS_FRONTEND: Pattern = r"^(docker\.io/)?docker/dockerfile(:[\w.-]+)?(
 const ADD: Pattern = r"(?is)^(?:ONBUILD\s+)?ADD(?:\s+--[a-z-]+(?:=\S*)?)*\s+(.*)";
 /// An image from a registry on the machine itself or at a link-local address, in `FROM` or in a flag.
 const LOCAL_IMAGE: Pattern = r#"(?i)(?:^FROM\s+(?:--\S+\s+)*|[-=,]from=)["']?((?:localhost|(?:0|127|169\.254)\.[\d.]+|\[[\w:.]+\])(?::\d+)?/[^\s,"']*)"#;
-const MAX_QUOTED_CHARS: usize = 200;
+pub(super) const MAX_QUOTED_CHARS: usize = 200;
 
 /// A request that a preview may not make.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,24 +35,47 @@ pub enum EngineRequest {
          firewall closes; use a registry that has a public or private network address"
     )]
     LocalImage(String),
+    #[error(
+        "a preview cannot use `{0}`, because Temps cannot tell which image that names, and must check the image for \
+         downloads; write the instruction on one line with the image's plain name, or, if it is text in a \
+         here-document, move that text to a file"
+    )]
+    UnclearImage(String),
+    #[error(
+        "a preview cannot use `--platform={0}`, because Temps checks base images for downloads only on the node's \
+         own platform; remove the flag"
+    )]
+    Platform(String),
+    #[error(
+        "a preview cannot use `ONBUILD {0}`, because Temps cannot check the image that it names for downloads; use \
+         a base image without that instruction"
+    )]
+    IndirectImage(String),
 }
 
-/// Checks a whole Dockerfile with its build arguments. The `ONBUILD` instructions of its base images are not known
-/// here.
+/// Checks a whole Dockerfile with its build arguments. Its base images need [`check_trigger`].
 ///
 /// # Errors
 /// The first request that the engine would make.
 pub fn check(text: &str, arguments: &BTreeMap<String, String>) -> Result<(), EngineRequest> {
-    // Check both readings of `# escape=`. Whether the engine honours it depends on the lines before it, on the
-    // frontend's version, and on whether a retry has blanked `# syntax=`.
-    let backtick = directives(text, "escape").any(|value| value == "`").then_some('`');
-    let escapes = backtick.into_iter().chain(['\\']);
-    let instructions: Vec<_> = escapes.flat_map(|escape| instructions(text, escape)).collect();
+    let instructions: Vec<_> = readings(text).flatten().map(|instruction| instruction.text).collect();
     // BuildKit also reads the frontend from a file that is a JSON object.
     let json = instructions.first().map(String::as_str).filter(|first| first.starts_with('{'));
     let argument = arguments.get(FRONTEND_ARGUMENT).map(String::as_str);
     directives(text, "syntax").chain(argument).chain(json).try_for_each(check_frontend)?;
     instructions.iter().try_for_each(|instruction| check_instruction(instruction))
+}
+
+/// Checks an `ONBUILD` instruction as an image stores it, without that keyword.
+///
+/// # Errors
+/// The first request that the engine would make.
+pub fn check_trigger(trigger: &str) -> Result<(), EngineRequest> {
+    check(trigger, &BTreeMap::new())?;
+    if readings(trigger).flatten().any(|instruction| base_images::has_source(&instruction)) {
+        return Err(EngineRequest::IndirectImage(sanitize(trigger, MAX_QUOTED_CHARS)));
+    }
+    Ok(())
 }
 
 /// Checks the image of a frontend.

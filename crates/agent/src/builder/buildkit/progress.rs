@@ -94,8 +94,8 @@ impl<'a> ProgressParser<'a> {
                         that an operator has tagged"
                 .to_owned());
         }
-        // A preview's Dockerfile was checked before the build. The steps also show the `ONBUILD` instructions of
-        // its base images, and the names of images with their arguments expanded.
+        // A preview's Dockerfile and base images were checked before the build. That cannot rule out that the
+        // engine picks another variant from an image's index, so stop such a build before it uses a response.
         for step in message.steps.iter().filter(|_| self.is_preview) {
             check_preview_step(&step.name).map_err(|request| request.to_string())?;
         }
@@ -109,9 +109,10 @@ impl<'a> ProgressParser<'a> {
                     .map_err(|error| format!("the base image cannot be recorded: {error}"))?;
                 self.base_images.insert(image.to_owned(), guard);
             }
-            log.steps
-                .base_images
-                .extend(step.name.strip_prefix("[internal] load metadata for ").map(str::to_owned));
+            // A preview's base images are recorded already, without the digests that were added to their names.
+            let base_image =
+                step.name.strip_prefix("[internal] load metadata for ").filter(|_| !self.is_preview);
+            log.steps.base_images.extend(base_image.map(str::to_owned));
             self.update(step, log);
         }
         for output in message.output {

@@ -1,5 +1,4 @@
-//! Rewrites a tar stream: replaces each entry's mtime and optionally blanks the Dockerfile's `# syntax=`
-//! directive.
+//! Rewrites a tar stream: replaces each entry's mtime and applies the changes to the Dockerfile.
 //!
 //! Packed files have an mtime derived from their content, so that packing is reproducible. A web server would
 //! send that mtime as `Last-Modified`, and browsers would then cache the page for too long. The engine's
@@ -7,7 +6,9 @@
 
 use std::io::{self, Read};
 
-use tar::{EntryType, Header};
+use tar::{Builder, EntryType, Header};
+
+use super::DockerfileEdit;
 
 /// Tar block size in bytes. A header is one block, and contents are padded to whole blocks.
 const BLOCK_BYTES: usize = 512;
@@ -28,29 +29,20 @@ pub(super) struct TarRewriter<R> {
     pending_bytes: Vec<u8>,
     /// Content bytes remaining before the next header.
     remaining_bytes: u64,
-    /// Path of the Dockerfile whose `# syntax=` directive is blanked out.
-    strip_syntax_from: Option<String>,
+    edit: DockerfileEdit,
     /// Set at the end of the archive or on invalid data. The remaining bytes pass through unchanged.
     passthrough: bool,
 }
 
 impl<R: Read> TarRewriter<R> {
-    pub(super) fn new(inner: R, mtime: u64, strip_syntax_from: Option<String>) -> Self {
-        Self {
-            inner,
-            mtime,
-            strip_syntax_from,
-            pending_bytes: Vec::new(),
-            remaining_bytes: 0,
-            passthrough: false,
-        }
+    pub(super) fn new(inner: R, mtime: u64, edit: DockerfileEdit) -> Self {
+        Self { inner, mtime, edit, pending_bytes: Vec::new(), remaining_bytes: 0, passthrough: false }
     }
 
     fn read_next_header(&mut self) -> io::Result<()> {
         let mut block = [0; BLOCK_BYTES];
         if !self.read_block(&mut block)? || block.iter().all(|b| *b == 0) {
-            self.passthrough = true;
-            return Ok(());
+            return self.finish();
         }
         let mut header = Header::new_old();
         header.as_mut_bytes().copy_from_slice(&block);
@@ -58,8 +50,7 @@ impl<R: Read> TarRewriter<R> {
         let checksum_ok = header.cksum().ok() == Header::from_byte_slice(&block).cksum().ok();
         let Some(size) = header.entry_size().ok().filter(|_| checksum_ok) else {
             // Pass an invalid header through, so that the engine reports the error.
-            self.passthrough = true;
-            return Ok(());
+            return self.finish();
         };
         header.set_mtime(self.mtime);
         header.set_cksum();
@@ -71,8 +62,8 @@ impl<R: Read> TarRewriter<R> {
             0
         };
         let path = header.path().ok().map(|path| path.to_string_lossy().trim_start_matches("./").to_owned());
-        if self.strip_syntax_from.is_some()
-            && path == self.strip_syntax_from
+        if self.edit.strip_syntax
+            && path.as_ref() == Some(&self.edit.path)
             && self.remaining_bytes <= MAX_DOCKERFILE_BYTES
         {
             let start = self.pending_bytes.len();
@@ -87,6 +78,28 @@ impl<R: Read> TarRewriter<R> {
             }
             is_extended = self.read_block(&mut block)? && block[SPARSE_FLAG_OFFSETS.1] != 0;
         }
+        Ok(())
+    }
+
+    /// Ends the rewriting. The Dockerfile's replacement becomes the last entry, which overwrites the original.
+    fn finish(&mut self) -> io::Result<()> {
+        self.passthrough = true;
+        let Some(mut text) = self.edit.replacement.take().map(String::into_bytes) else { return Ok(()) };
+        if self.pending_bytes.iter().any(|byte| *byte != 0) {
+            return Err(io::Error::other("an entry has an invalid header"));
+        }
+        if self.edit.strip_syntax {
+            strip_syntax_directive(&mut text);
+        }
+        let mut header = Header::new_gnu();
+        header.set_size(text.len() as u64);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(self.mtime);
+        let mut builder = Builder::new(Vec::new());
+        builder.append_data(&mut header, &self.edit.path, text.as_slice())?;
+        self.pending_bytes = builder.into_inner()?;
         Ok(())
     }
 
@@ -155,11 +168,11 @@ mod tests {
 
     use tar::{Archive, Builder, Header};
 
-    use super::TarRewriter;
+    use super::{DockerfileEdit, TarRewriter};
 
     fn rewrite(bytes: &[u8]) -> Vec<u8> {
         let mut output = Vec::new();
-        TarRewriter::new(bytes, 2_000, None).read_to_end(&mut output).expect("read");
+        TarRewriter::new(bytes, 2_000, DockerfileEdit::default()).read_to_end(&mut output).expect("read");
         output
     }
 
@@ -213,8 +226,9 @@ mod tests {
             }
             let bytes = builder.into_inner().expect("finish archive");
             let mut output = Vec::new();
-            let dockerfile = Some("app/Dockerfile".to_owned());
-            TarRewriter::new(&*bytes, 1, dockerfile).read_to_end(&mut output).expect("read");
+            let edit =
+                DockerfileEdit { path: "app/Dockerfile".to_owned(), replacement: None, strip_syntax: true };
+            TarRewriter::new(&*bytes, 1, edit).read_to_end(&mut output).expect("read");
             let contents = Archive::new(&*output)
                 .entries()
                 .expect("valid archive")
@@ -226,6 +240,33 @@ mod tests {
                 .collect::<Vec<_>>();
             assert_eq!(contents, [expected.as_str(), original]);
         }
+    }
+
+    #[test]
+    fn replacement_is_the_last_entry_or_the_archive_fails() {
+        let mut builder = Builder::new(Vec::new());
+        let mut header = Header::new_gnu();
+        header.set_size(6);
+        builder.append_data(&mut header, "Dockerfile", &b"FROM a"[..]).expect("append entry");
+        let bytes = builder.into_inner().expect("finish archive");
+        let replace = |bytes: &[u8]| {
+            let replacement = Some("#syntax=x\nFROM b".to_owned());
+            let edit = DockerfileEdit { path: "Dockerfile".to_owned(), replacement, strip_syntax: true };
+            let mut output = Vec::new();
+            TarRewriter::new(bytes, 1, edit).read_to_end(&mut output).map(|_| output)
+        };
+        // An archive may lack its two final blocks.
+        for bytes in [&bytes[..], &bytes[..1_024]] {
+            let output = replace(bytes).expect("read");
+            let mut archive = Archive::new(&*output);
+            let entries = archive.entries().expect("valid archive").map(|entry| entry.expect("valid entry"));
+            let files = entries.map(|entry| {
+                assert_eq!(&*entry.path_bytes(), b"Dockerfile");
+                std::io::read_to_string(entry).expect("UTF-8 content")
+            });
+            assert_eq!(Vec::from_iter(files), ["FROM a", "#        \nFROM b"]);
+        }
+        assert!(replace(&[&bytes[..1_024], &[7; 512]].concat()).is_err());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tests for the requests that a preview may not make.
 
-use super::EngineRequest::{Download, Frontend, LocalImage};
-use super::check;
+use super::EngineRequest::{Download, Frontend, IndirectImage, LocalImage};
+use super::{check, check_trigger};
 
 const URL: &str = "http://example.com/a";
 
@@ -22,6 +22,7 @@ fn finds_downloads_however_they_are_written() {
         ("# A comment\n# escape=`\nRUN echo `\nADD http://example.com/a /a", URL),
         ("# syntax=docker/dockerfile:1\n# escape=`\nRUN echo `\nADD http://example.com/a /a", URL),
         ("RUN <<EOF\necho \\\nEOF\nADD http://example.com/a /a", URL),
+        ("RUN echo \\\\\nADD http://example.com/a /a", URL),
         ("ADD <<EOF http://example.com/a /a/\ntext\nEOF", URL),
     ] {
         assert_eq!(check(text, &[].into()), Err(Download(source.to_owned())), "{text}");
@@ -61,4 +62,15 @@ fn accepts_local_files_and_downloads_by_steps() {
                 RUN apk \\\n  add --repository http://example.com/edge $PACKAGES curl\n\
                 COPY <<EOF /a\n# syntax=own\nEOF\n";
     assert_eq!(check(text, &[].into()), Ok(()));
+}
+
+#[test]
+fn trigger_may_neither_download_nor_name_another_image() {
+    assert_eq!(check_trigger("ADD http://example.com/a /a"), Err(Download(URL.to_owned())));
+    for trigger in ["COPY --from=other /a /a", "RUN --mount=from=other,target=/a true"] {
+        assert_eq!(check_trigger(trigger), Err(IndirectImage(trigger.to_owned())));
+    }
+    for trigger in ["COPY . /app", "RUN --mount=type=cache,target=/a npm ci --from=lock"] {
+        assert_eq!(check_trigger(trigger), Ok(()));
+    }
 }

@@ -1,0 +1,75 @@
+//! Gets a base image before a build, and finds a name for it that its registry cannot give to another image.
+
+use bollard::models::ImageInspect;
+use tokio::time::timeout;
+
+use super::find::{FindError, ImageReference, Lookup, parse_reference};
+use super::tags::short_name;
+use super::watchdog::short_timeout_client;
+use super::{ImageManager, STALL_TIMEOUT, classify_error};
+
+#[derive(Debug)]
+pub(crate) struct BaseImage {
+    /// The name as it was given, with the default tag if it had none.
+    pub(crate) name: String,
+    /// The name with the image's digest. An image that was built or tagged on the node may have no digest.
+    pub(crate) pinned_name: String,
+    /// Its `ONBUILD` instructions.
+    pub(crate) triggers: Vec<String>,
+}
+
+impl ImageManager {
+    /// Returns the node's image with this name, and pulls it if it is missing. With `pull`, returns the registry's
+    /// current image instead. That is pulled by its digest, so a tag of the operator stays unchanged.
+    pub(crate) async fn base_image(&self, reference: &str, pull: bool) -> Result<BaseImage, FindError> {
+        let (repository, name, digest) = match parse_reference(reference) {
+            Some(ImageReference::Tag { repository, tag }) => {
+                let name = format!("{repository}:{tag}");
+                let digest = if pull { Some(self.current_digest(repository, &name).await?) } else { None };
+                (repository, name, digest)
+            }
+            Some(ImageReference::Digest { repository, digest }) => {
+                (repository, reference.to_owned(), Some(digest.to_owned()))
+            }
+            Some(ImageReference::Id(_)) | None => {
+                let reason = "that is no name of an image; use `name`, `name:tag` or `name@sha256:…`";
+                return Err(FindError::NotFound(reason.to_owned()));
+            }
+        };
+        let exact_name = digest.as_ref().map_or(name.clone(), |digest| format!("{repository}@{digest}"));
+        let lookup = if self.inspect(&exact_name).await?.is_some() { Lookup::Local } else { Lookup::Refresh };
+        let found = self.find_with(&exact_name, lookup).await?;
+        // The engine does not show the configuration of an image that lacks layers.
+        let image = self.inspect(&found.id).await?.filter(|image| image.root_fs.is_some());
+        let image = image.ok_or_else(|| {
+            FindError::NotFound(
+                found.warning.unwrap_or_else(|| "the engine has only a part of it".to_owned()),
+            )
+        })?;
+        let digest = match digest {
+            Some(digest) => Some(digest),
+            None if self.uses_containerd().await => Some(found.id),
+            None => repository_digest(&image, repository).map(str::to_owned),
+        };
+        let pinned_name =
+            digest.filter(|_| !name.contains('@')).map_or(name.clone(), |digest| format!("{name}@{digest}"));
+        let triggers = image.config.and_then(|config| config.on_build).unwrap_or_default();
+        Ok(BaseImage { name, pinned_name, triggers })
+    }
+
+    /// Asks the registry which image has the tag `name`.
+    async fn current_digest(&self, repository: &str, name: &str) -> Result<String, FindError> {
+        let docker = short_timeout_client(&self.engine).await?;
+        let request = docker.inspect_registry_image(name, self.logins().for_repository(repository));
+        let response = timeout(STALL_TIMEOUT, request).await.map_err(|_| {
+            FindError::NotFound(format!("the registry did not respond for {}s", STALL_TIMEOUT.as_secs()))
+        })?;
+        let digest = response.map_err(|error| classify_error(&self.engine, error))?.descriptor.digest;
+        digest.ok_or_else(|| FindError::NotFound("the registry reported no digest".to_owned()))
+    }
+}
+
+fn repository_digest<'a>(image: &'a ImageInspect, repository: &str) -> Option<&'a str> {
+    let mut names = image.repo_digests.iter().flatten().filter_map(|name| name.split_once('@'));
+    names.find(|(name, _)| short_name(name) == short_name(repository)).map(|(_, digest)| digest)
+}
