@@ -97,8 +97,7 @@ async fn report_outcome(
             screen.print_json(&json::deployment_detail(detail, failure.as_ref()))?;
         }
         EventOutput::Text | EventOutput::Progress => {
-            let report = summary::render(detail, failure::fetch(client, detail).await.as_ref());
-            let report = screen.complete_suggestions(&report);
+            let report = summary::render_for(screen, detail, failure::fetch(client, detail).await.as_ref());
             let (headline, details) = report.split_at(report.find('\n').unwrap_or(report.len()));
             if code == Some(Code::Success) {
                 screen.print(&format!(
@@ -110,7 +109,7 @@ async fn report_outcome(
                 }
             } else {
                 // Failure details are diagnostics, so they go to stderr.
-                screen.note(&format!(
+                screen.note_verbatim(&format!(
                     "{}{details}",
                     screen.options.stderr_colours.paint(Tone::Error, headline)
                 ));

@@ -7,7 +7,7 @@ use temps_wire::proto::{Deployment, DeploymentDetail};
 use temps_wire::wording::failure::{self, Failure};
 use temps_wire::wording::timings;
 
-use crate::screen::escape;
+use crate::screen::{Screen, escape};
 
 /// Formats the phase of a deployment. Appends ", paused" if the deployment is paused. Appends ", serves
 /// again" if it was rolled back, but its release has since become the current one again.
@@ -26,13 +26,22 @@ pub fn render(detail: &DeploymentDetail, failure: Option<&Failure>) -> String {
         Some(Phase::Succeeded) => format_success(detail, &deployment),
         Some(Phase::Watching) => format!("{} {}.", headline(&deployment), format_live(detail, None)),
         Some(Phase::RolledBack | Phase::Failed | Phase::Cancelled) => {
-            failure.map(format_failure).unwrap_or_default()
+            failure.map(|failure| format_failure(failure) + &format_next_steps(failure)).unwrap_or_default()
         }
         Some(Phase::Superseded) => {
             format!("{} was superseded by a newer deployment and never started.", format_title(&deployment))
         }
         Some(Phase::Queued | Phase::Building | Phase::Releasing | Phase::Stepping | Phase::Reverting)
         | None => headline(&deployment),
+    }
+}
+
+/// Like [`render`], with the suggested commands completed for `screen`. The other parts of a failure stay as they
+/// are, because they can quote the application.
+pub(crate) fn render_for(screen: &Screen, detail: &DeploymentDetail, failure: Option<&Failure>) -> String {
+    match failure {
+        Some(failure) => format_failure(failure) + &screen.complete_suggestions(&format_next_steps(failure)),
+        None => screen.complete_suggestions(&render(detail, None)),
     }
 }
 
@@ -93,6 +102,12 @@ fn format_failure(failure: &Failure) -> String {
     let note_label = if failure.log.is_empty() { "Log" } else { "" };
     lines.extend(failure.log_note.iter().map(|note| format!("  {note_label:<9} {}", escape(note))));
     lines.push(String::new());
+    lines.join("\n")
+}
+
+/// Formats the end of a failure's summary. Each line starts with a line break.
+fn format_next_steps(failure: &Failure) -> String {
+    let mut lines = vec![String::new()];
     let retry = failure
         .retry
         .iter()

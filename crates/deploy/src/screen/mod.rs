@@ -122,14 +122,19 @@ impl Screen {
         self.print(&escape_json(&text))
     }
 
-    /// Prints a progress line to stderr. Errors are ignored because stderr may be closed.
+    /// Prints a progress line of Temps to stderr, and completes the commands that it suggests.
     pub fn note(&mut self, line: &str) {
-        let line = self.complete_suggestions(line);
+        self.note_verbatim(&self.complete_suggestions(line));
+    }
+
+    /// Prints a line that may quote an application to stderr. Errors are ignored because stderr may be closed.
+    pub(crate) fn note_verbatim(&mut self, line: &str) {
         let _ = writeln!(self.err, "{line}");
         let _ = self.err.flush();
     }
 
     /// Adds the named context to the commands that `text` suggests, so that a pasted one reaches the same cluster.
+    /// `text` must not quote an application.
     #[must_use]
     pub fn complete_suggestions(&self, text: &str) -> String {
         let Some(name) = &self.named_context else { return text.to_owned() };

@@ -1,6 +1,8 @@
 use temps_wire::proto::{Deployment, DeploymentDetail, Event, Instance, LogLine};
 use temps_wire::wording::failure::Failure;
 
+use crate::screen::{OutputOptions, Screen};
+
 fn render(detail: &DeploymentDetail) -> String {
     super::render(detail, Failure::from_detail(detail).as_ref())
 }
@@ -327,4 +329,20 @@ fn failure_summary_says_that_the_log_could_not_be_read() {
         let expected = "    | stored\n            cannot read the log: n2 is down; the lines above were stored at the failure\n";
         assert!(text.contains(expected) && text.contains("  Request   GET http://shop.test/up\n"), "{text}");
     }
+}
+
+#[test]
+fn named_context_is_added_to_suggestions_but_not_to_application_text() {
+    let quoted = "run `temps migrate` or  temps seed";
+    let failed =
+        Deployment { reason: quoted.to_owned(), log_tail: vec![quoted.to_owned()], ..deployment("failed") };
+    let detail = DeploymentDetail { deployment: Some(failed), ..DeploymentDetail::default() };
+    let (input, sink) = (Box::new(std::io::empty()), || Box::new(std::io::sink()));
+    let mut screen = Screen::new(input, sink(), sink(), OutputOptions::default());
+    screen.named_context = Some("lab".to_owned());
+
+    let text = super::render_for(&screen, &detail, Failure::from_detail(&detail).as_ref());
+    assert_eq!(text.matches(quoted).count(), 2, "{text}");
+    assert!(text.contains("  temps --context lab logs --deployment 42\n"), "{text}");
+    assert_eq!(text.replace("--context lab ", ""), render(&detail));
 }

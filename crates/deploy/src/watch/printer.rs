@@ -66,7 +66,7 @@ impl ProgressPrinter {
             }
             EventOutput::Json => screen.print_json_line(&json::event(event)),
             EventOutput::Progress => {
-                screen.note(&timeline::format_event(event, &zone, screen.options.stderr_colours));
+                screen.note_verbatim(&timeline::format_event(event, &zone, screen.options.stderr_colours));
                 Ok(())
             }
         })?;
@@ -93,7 +93,7 @@ impl ProgressPrinter {
         self.suspend(|| match self.mode {
             EventOutput::Json => screen.print_json_line(&json::build_log_line(number, line)),
             EventOutput::Text | EventOutput::Progress => {
-                screen.note(&text);
+                screen.note_verbatim(&text);
                 Ok(())
             }
         })
@@ -130,7 +130,8 @@ impl ProgressPrinter {
         } else if now.duration_since(self.last_output_at) >= HEARTBEAT_INTERVAL {
             let time = timeline::time_of_day(timeline::now_ms(), &screen.options.zone);
             let line = format!("{time}  … {}", self.board.heartbeat_line(now));
-            for line in [vec![line], self.new_wait_lines()].concat() {
+            screen.note_verbatim(&screen.options.stderr_colours.paint(Tone::Dim, &line));
+            for line in self.new_wait_lines() {
                 screen.note(&screen.options.stderr_colours.paint(Tone::Dim, &line));
             }
             self.last_output_at = now;
