@@ -2,6 +2,7 @@
 //! The cluster uses the counts to compare the new release with the old release.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -14,7 +15,7 @@ use tokio::task::AbortHandle;
 use super::outbox::{Fact, FactKey};
 use super::{Event, Reconciler};
 use crate::logs::Until;
-use crate::secrets::InstanceSecrets;
+use crate::runtime::Runtime;
 
 const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of log lines to read. For a worker that logs more, the count covers a shorter period.
@@ -85,10 +86,10 @@ impl Reconciler {
             {
                 count.due_at = now + COUNT_INTERVAL;
                 let age = self.ledger.now().saturating_sub(task.instance.created_at);
-                let secrets = self.secrets.clone();
+                let runtime = Arc::clone(&self.runtime);
                 let event_tx = self.event_tx.clone();
                 count.task = Some(self.tasks.spawn(async move {
-                    if let Some(lines) = read(&secrets, id, age).await {
+                    if let Some(lines) = read(&*runtime, id, age).await {
                         let _ = event_tx.send(Event::ErrorLinesCounted(id, lines));
                     }
                 }));
@@ -109,10 +110,11 @@ impl Reconciler {
 
 /// Counts an instance's recent error lines. Returns `None` rather than zero if its log is unreadable, because
 /// zero would wrongly suggest that the release logs no errors.
-async fn read(secrets: &InstanceSecrets, id: InstanceId, instance_age: Millis) -> Option<ErrorLines> {
+async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Option<ErrorLines> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX);
-    let mut lines = secrets.logs(id, MAX_LINES, Until::Now).take(MAX_LINES);
+    // Secrets need no mask here, because only the count leaves this function.
+    let mut lines = runtime.logs(id, MAX_LINES, Until::Now).take(MAX_LINES);
     let mut line_count = 0;
     let mut count = 0;
     let mut oldest_age = 0;

@@ -16,8 +16,7 @@ use crate::testing::instance_task;
 async fn slow_log_is_read_by_one_count_at_a_time_and_reported_even_after_its_worker_has_left() {
     let mut worker = instance_task(DesiredState::Run, ObservedState::Starting);
     (worker.process.http, worker.health) = (false, None);
-    let mut harness = Harness::with_running_instance(worker.clone(), run_info("first", None)).await;
-    harness.reconciler.secrets.record(&worker);
+    let mut harness = Harness::with_running_instance(worker, run_info("first", None)).await;
     let mut state = state_after([deploy(("shop", "a"))]);
     state.deployments.get_mut(&DeploymentId(1)).unwrap().phase = Phase::Watching;
     *harness.ledger.state.lock() = Arc::new(state);
