@@ -23,6 +23,7 @@ mod parse_cost;
 mod pattern;
 pub mod push;
 pub mod text_file;
+pub mod url_login;
 
 pub use detect::{Decision, DetectedProject};
 pub use directory::Directory;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use percent_encoding::{percent_decode, percent_encode_byte};
 use temps_core::text::escape::to_printable;
+use temps_project::url_login::UrlLogin;
 
 use super::{MIN_SECRET_BYTES, is_line_end};
 
@@ -74,8 +75,7 @@ pub(crate) fn url_passwords(text: &str) -> impl Iterator<Item = Vec<u8>> {
     passwords.flat_map(|password| [password.to_vec(), percent_decode(password).collect()])
 }
 
-/// The parts of a URL, as they are written. A URL library would reject or rewrite many connection strings, such
-/// as those with several hosts or with unescaped passwords.
+/// The parts of a URL, as they are written.
 struct Url<'a> {
     is_http: bool,
     user: &'a str,
@@ -92,11 +92,7 @@ fn urls(text: &str) -> impl Iterator<Item = Url<'_>> {
 impl<'a> Url<'a> {
     /// Takes the text before `://` and the text after it.
     fn parse((scheme, rest): (&str, &'a str)) -> Self {
-        // The login ends at the last `@` of the authority, or at a later one if the password has a slash.
-        let authority = rest.split('/').next().unwrap_or(rest);
-        let login_len = authority.rfind('@').or_else(|| rest.find('@').filter(|_| authority.contains(':')));
-        let (login, location) = rest.split_at(login_len.unwrap_or(0));
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let UrlLogin { user, password, location } = UrlLogin::parse(rest);
         let (location, query) = location.split_once('?').unwrap_or((location, ""));
         Self {
             is_http: scheme.ends_with("http") || scheme.ends_with("https"),

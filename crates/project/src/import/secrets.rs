@@ -7,6 +7,7 @@ use temps_core::containers::public_variables::is_inlined;
 
 use super::limits::MAX_NAME_BYTES;
 use super::placeholder;
+use crate::url_login::UrlLogin;
 
 /// Words that make a name a secret's, also as the end of a word, as in `PGPASSWORD`.
 const SECRET_WORDS: &str = "PASSWORD PASSWORDS PASSWD PASSPHRASE PASS PW PWD SECRET SECRETS TOKEN TOKENS KEY KEYS \
@@ -146,14 +147,22 @@ fn is_random(text: &str) -> bool {
 pub(super) fn url_password(text: &str) -> Option<Range<usize>> {
     text.match_indices("://").find_map(|(index, _)| {
         let start = index + "://".len();
-        let authority =
-            text[start..].split(|c: char| c.is_whitespace() || c == '/' || c == WORD_BREAK).next()?;
-        let login = &authority[..authority.rfind('@')?];
-        let is_key = is_random(login)
-            || is_token(login)
-            || login.len() >= MIN_URL_TOKEN_BYTES && login.bytes().all(|b| b.is_ascii_alphanumeric());
-        let offset = login.find(':').map(|colon| colon + 1).or(is_key.then_some(0))?;
-        Some(start + offset..start + login.len()).filter(|range| !range.is_empty())
+        let rest = text[start..].split("://").next()?;
+        let rest = rest.split(|c: char| c.is_whitespace() || c == WORD_BREAK).next()?;
+        let UrlLogin { user, password, location } = UrlLogin::parse(rest);
+        // In `host:4873/@scope`, what looks like a password is a port and a path.
+        let is_port = password
+            .split_once('/')
+            .is_some_and(|(port, _)| port.parse::<u16>().is_ok() || is_reference(port));
+        let is_key = is_random(user)
+            || is_token(user)
+            || user.len() >= MIN_URL_TOKEN_BYTES && user.bytes().all(|b| b.is_ascii_alphanumeric());
+        let end = start + rest.len() - location.len();
+        if password.is_empty() {
+            is_key.then_some(start..start + user.len())
+        } else {
+            (!is_port).then_some(end - password.len()..end)
+        }
     })
 }
 
@@ -327,4 +336,18 @@ fn value_range(text: &str, offset: usize, is_whole_word: bool) -> Range<usize> {
         None => !is_whole_word && (c.is_whitespace() || "\"';&|)".contains(c)),
     };
     start..text[start..].find(is_end).map_or(text.len(), |length| start + length)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn masks_passwords_in_urls_but_not_ports() {
+        for (text, expected) in [
+            ("a://ann:p@ss@db/shop b://ann:pa/ss@db", "a://ann:***@db/shop b://ann:***@db"),
+            ("https://0123456789abcdefghij@host/1", "https://***@host/1"),
+            ("https://host:4873/@scope ssh://git@host", "https://host:4873/@scope ssh://git@host"),
+        ] {
+            assert_eq!(super::mask_urls(text), expected);
+        }
+    }
 }
