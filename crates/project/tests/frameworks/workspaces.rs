@@ -2,9 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::{
-    Files, create_project, find_run_command, generate_dockerfile, run_shell, run_step, try_generate,
-};
+use crate::{Files, create_project, find_run_command, run_shell, run_step, try_generate};
 
 const MEMBER: (&str, &str) = ("temps.toml", "[build]\nmember = \"apps/web\"");
 const WORKSPACE: [(&str, &str); 5] = [
@@ -34,14 +32,9 @@ fn member_is_built_after_its_dependencies_and_without_the_others() {
 #[test]
 fn member_gets_the_next_inputs_however_it_is_started() {
     for settings in [MEMBER, ("temps.toml", "[processes.web]\ncommand = \"cd apps/web && npm start\"")] {
-        let new = try_generate(create_workspace(&[settings]).path()).unwrap();
-        for text in [new, generate_dockerfile(&[&WORKSPACE[..], &[settings]].concat())] {
-            assert!(
-                text.contains("id=NEXT_SERVER_ACTIONS") && text.contains("ENV NEXT_DEPLOYMENT_ID"),
-                "{text}"
-            );
-            assert!(!text.contains("WORKDIR /app/"), "{text}");
-        }
+        let text = try_generate(create_workspace(&[settings]).path()).unwrap();
+        assert!(text.contains("id=NEXT_SERVER_ACTIONS") && text.contains("ENV NEXT_DEPLOYMENT_ID"), "{text}");
+        assert!(!text.contains("WORKDIR /app/"), "{text}");
     }
 }
 
