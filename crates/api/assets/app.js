@@ -28,15 +28,14 @@ function localizeTimes(page) {
     const date = new Date(time.dateTime);
     if (Number.isNaN(date.getTime())) continue;
     // Relative times do not depend on the time zone.
-    if ("ago" in time.dataset) {
+    if (time.dataset.style === "ago") {
       time.title = date.toLocaleString();
       continue;
     }
     const clock = [date.getHours(), date.getMinutes(), date.getSeconds()].map(pad2).join(":");
     const day = [date.getFullYear(), pad2(date.getMonth() + 1), pad2(date.getDate())].join("-");
-    // With `data-day="past"`, the date is shown only if it is not today.
-    const isToday = time.dataset.day === "past" && date.toDateString() === new Date().toDateString();
-    time.textContent = "day" in time.dataset && !isToday ? `${day} ${clock}` : clock;
+    const isShort = time.dataset.style === "short" && date.toDateString() === new Date().toDateString();
+    time.textContent = isShort ? clock : `${day} ${clock}`;
     time.title = time.dateTime;
   }
   const zone = page.querySelector("[data-zone]");
@@ -45,9 +44,10 @@ function localizeTimes(page) {
 
 const isInUse = (form) => "touched" in form.dataset || form.contains(document.activeElement);
 
-// Whether the element is or contains a form that the user has edited or focused.
+// Whether the element is or contains a form that the user has edited or focused, or is the result of the last form.
 function hasFormInUse(element) {
   if (element.nodeType !== Node.ELEMENT_NODE) return false;
+  if (element.id === "result") return true;
   return element.matches("form") ? isInUse(element) : [...element.querySelectorAll("form")].some(isInUse);
 }
 
@@ -156,7 +156,7 @@ async function refresh() {
   isFetching = true;
   isRefreshQueued = false;
   try {
-    const response = await fetch(location.href, { redirect: "manual", signal: AbortSignal.timeout(10000) });
+    const response = await fetch(document.body.dataset.page, { redirect: "manual", signal: AbortSignal.timeout(10000) });
     // The user was signed out or lost access to the page.
     if (response.type === "opaqueredirect" || [401, 403, 404].includes(response.status)) return location.reload();
     if (!response.ok) throw new Error(response.statusText);
@@ -243,6 +243,8 @@ function poll() {
 }
 
 localizeTimes(document);
+// The page may be the response to a form. A reload or a refresh must fetch the page, and not repeat the form.
+history.replaceState(null, "", document.body.dataset.page + location.hash);
 document.addEventListener("submit", (event) => {
   const button = event.submitter;
   // Without JavaScript, the server shows a confirmation page instead.

@@ -8,7 +8,7 @@ use super::form::FormFields;
 use super::{PageResult, referer_path, render};
 
 #[derive(Template)]
-#[template(path = "confirm.html")]
+#[template(path = "confirm_old.html")]
 struct ConfirmPage<'a> {
     question: &'a str,
     path: &'a str,

@@ -9,13 +9,13 @@ use serde::Deserialize;
 use temps_core::model::Phase;
 use temps_core::names::BUILT_IN_ENVIRONMENTS;
 use temps_wire::proto::{
-    Deployment, Domain, EnvironmentStatus, GetHistoryRequest, GetHistoryResponse, GetSettingsRequest,
+    Deployment, EnvironmentStatus, GetHistoryRequest, GetHistoryResponse, GetSettingsRequest,
     GetSettingsResponse, GetUsageRequest, HistoryMissing, HistoryTraffic, ListAssetsRequest,
-    ListAssetsResponse, ListDeploymentsRequest, ListDomainsRequest, ListDomainsResponse, ListProjectsRequest,
-    ListSecretsRequest, ListVariablesRequest, Secret, Setting, StatusRequest, UsageHistory,
+    ListAssetsResponse, ListDeploymentsRequest, ListProjectsRequest, ListSecretsRequest,
+    ListVariablesRequest, Secret, Setting, StatusRequest, UsageHistory,
 };
-use temps_wire::states::{ArchiveState, DomainSource, Standing};
-use temps_wire::wording::responses::{self, host_with_ports, total_failed};
+use temps_wire::states::{ArchiveState, Standing};
+use temps_wire::wording::responses::{host_with_ports, total_failed};
 use tonic::{Code, Status};
 
 use super::canvas::{self, Canvas};
@@ -95,16 +95,6 @@ struct SettingsGroup {
     name: String,
     description: &'static str,
     settings: Vec<Setting>,
-}
-
-#[derive(Template)]
-#[template(path = "environment_domains.html")]
-struct DomainsPage {
-    layout: Layout,
-    env: EnvironmentStatus,
-    tabs: Tabs,
-    domains: Vec<Domain>,
-    acme_enabled: bool,
 }
 
 /// The page that reveals the values of environment variables. It can be reached only by submitting a form, so
@@ -309,7 +299,6 @@ pub(super) async fn tab_page(
     let (context, caller) = (&session.context, || session.caller.clone());
     let name = match tab.as_str() {
         "variables" => "variables",
-        "domains" => "domains",
         "settings" => "settings",
         other => {
             return Err(Status::not_found(format!("there is no environment tab {other:?}")).into());
@@ -334,16 +323,6 @@ pub(super) async fn tab_page(
                 secrets = Operations::list_secrets(context, caller(), request).await?.secrets;
             }
             render(&VariablesPage { layout, env, tabs, notice, variables, secrets })
-        }
-        "domains" => {
-            let (project, environment) = project_and_env();
-            let request = ListDomainsRequest { project, environment };
-            let response = match exists {
-                true => Operations::list_domains(context, caller(), request).await?,
-                false => ListDomainsResponse::default(),
-            };
-            let acme_enabled = response.acme.is_some();
-            render(&DomainsPage { layout, env, tabs, domains: response.domains, acme_enabled })
         }
         _ => {
             let (project, environment) = project_and_env();

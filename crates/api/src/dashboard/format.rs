@@ -1,12 +1,13 @@
 //! Formats numbers, times and statuses for templates, consistently with the CLI.
 
-use jiff::Timestamp;
 use temps_core::model::{Phase, RunState};
 use temps_core::text;
 use temps_wire::proto::{Deployment, Node, Notification};
 use temps_wire::states::{DeploymentType, InstanceState, NodeState};
 pub(super) use temps_wire::wording::commit::format_summary as commit;
 pub(super) use temps_wire::wording::responses::{failed_share, last_result};
+
+pub(super) use super::time::time;
 
 /// Returns the markup for one of the SVG icons that every page defines.
 pub(super) fn icon(name: &'static str) -> String {
@@ -192,31 +193,6 @@ pub(super) fn optional_duration(ms: &Option<u64>) -> String {
 
 pub(super) fn or_empty(text: &Option<String>) -> &str {
     text.as_deref().unwrap_or_default()
-}
-
-/// Formats a timestamp as RFC 3339, for HTML attributes and scripts.
-pub(super) fn rfc3339(wall_ms: &u64) -> String {
-    format_timestamp(*wall_ms, "%Y-%m-%dT%H:%M:%SZ")
-}
-
-/// Formats the time of day in UTC. The server does not know the user's time zone.
-pub(super) fn time_of_day(wall_ms: &u64) -> String {
-    format_timestamp(*wall_ms, "%H:%M:%S")
-}
-
-/// Formats the date and time in UTC.
-pub(super) fn date_time(wall_ms: &u64) -> String {
-    format_timestamp(*wall_ms, "%Y-%m-%d %H:%M:%S")
-}
-
-/// Formats the date in UTC.
-pub(super) fn date(wall_ms: &u64) -> String {
-    format_timestamp(*wall_ms, "%Y-%m-%d")
-}
-
-fn format_timestamp(wall_ms: u64, pattern: &str) -> String {
-    let timestamp = i64::try_from(wall_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    timestamp.map_or_else(|| "–".to_owned(), |timestamp| timestamp.strftime(pattern).to_string())
 }
 
 /// Returns a notification channel's type. Needed because templates cannot access a field named `type`.

@@ -5,6 +5,7 @@ use temps_core::problems::{Announcement, Problem};
 use temps_wire::wording::machine;
 
 use super::format;
+use super::forms::{FormContext, Notice};
 use super::session::Session;
 use crate::context::ApiContext;
 use crate::problems::Observed;
@@ -33,7 +34,8 @@ pub(super) struct Layout {
     current_path: &'static str,
     grant: Grant,
     pub(super) user_name: String,
-    pub(super) csrf_token: String,
+    pub(super) forms: FormContext,
+    pub(super) notice: Option<Notice>,
     pub(super) nodes: Vec<NodeBadge>,
     pub(super) has_quorum: bool,
     /// Whether one more node failure would break the quorum.
@@ -61,6 +63,12 @@ pub(super) struct NodeBadge {
     pub(super) tone: &'static str,
 }
 
+impl AsRef<FormContext> for Layout {
+    fn as_ref(&self) -> &FormContext {
+        &self.forms
+    }
+}
+
 impl Layout {
     /// Creates the layout. `current_path` selects the navigation entry to highlight; it is the path of the
     /// page or of its parent page.
@@ -83,7 +91,8 @@ impl Layout {
         Self {
             current_path,
             user_name: session.caller.name.clone(),
-            csrf_token: session.csrf_token.clone(),
+            forms: session.forms.clone(),
+            notice: session.notice.clone(),
             nodes,
             has_quorum: snapshot.is_fresh,
             quorum_at_risk: state.nodes.len() > 2 && state.up_nodes().count() == state.nodes.len() / 2 + 1,
@@ -95,6 +104,11 @@ impl Layout {
             peers,
             grant,
         }
+    }
+
+    /// Whether the page is shown because one of its forms was refused.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.forms.refused.is_some() || self.notice.as_ref().is_some_and(|notice| notice.is_refusal)
     }
 
     fn visible_pages<const N: usize>(

@@ -3,7 +3,6 @@
 
 mod access;
 mod audit;
-mod domains;
 mod notifications;
 mod previews;
 
@@ -17,13 +16,12 @@ use super::layout::Layout;
 
 pub(super) use access::{access_page, update_access};
 pub(super) use audit::audit_page;
-pub(super) use domains::{domains_page, update_domains};
 pub(super) use notifications::{notifications_page, update_notifications};
 pub(super) use previews::{previews_page, update_previews};
 
 /// The page that shows a newly created secret. The secret is shown only once.
 #[derive(Template)]
-#[template(path = "secret.html")]
+#[template(path = "secret_old.html")]
 pub(super) struct SecretPage<'a> {
     pub(super) layout: Layout,
     pub(super) title: &'a str,

@@ -8,15 +8,18 @@
 mod auth;
 mod availability;
 mod canvas;
+mod choices;
 mod cluster;
 mod command;
 mod confirm;
 mod databases;
 mod deployments;
+mod domains;
 mod environment;
 mod error_page;
 mod form;
 mod format;
+mod forms;
 mod home;
 mod image;
 mod instance_timeline;
@@ -37,6 +40,7 @@ mod second_factor;
 pub(crate) mod session;
 mod sparkline;
 mod tabs;
+mod time;
 mod track_record;
 mod traffic_lanes;
 mod usage_lanes;
@@ -82,6 +86,24 @@ const LIVE_PATH: &str = "/live";
 type PageResult = Result<Response, PageError>;
 
 pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
+    pages().merge(actions()).layer(axum::middleware::from_fn_with_state(context.clone(), finalize_response))
+}
+
+/// The forms of signed-in users.
+fn actions() -> Router<ApiContext> {
+    Router::new()
+        // access
+        // backups
+        // databases
+        // deployments
+        .merge(domains::actions())
+
+    // nodes
+
+    // projects
+}
+
+fn pages() -> Router<ApiContext> {
     Router::new()
         .route("/", get(home::home_page))
         .route("/deploy", get(image::deploy_form))
@@ -119,8 +141,8 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/databases", get(databases::list_page).post(databases::create))
         .route("/databases/{database}", get(databases::database_page))
         .route("/databases/{database}/{action}", post(databases::handle_action))
-        .route("/domains", get(lists::domains_page))
-        .route("/domains/{action}", post(lists::update_domains))
+        .route("/domains", get(domains::list_page))
+        .route("/projects/{project}/{environment}/domains", get(domains::environment_page))
         .route("/previews", get(lists::previews_page))
         .route("/previews/{action}", post(lists::update_previews))
         .route("/notifications", get(lists::notifications_page))
@@ -135,8 +157,8 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
         .route("/code", get(auth::code_form).post(auth::redeem_code))
         .route(LIVE_PATH, get(live::stream_changes))
         .route("/health", get(|| async { "ok\n" }))
+        .route(forms::SECRET_PATH, get(forms::secret_page))
         .route("/static/{file}", get(serve_asset))
-        .layer(axum::middleware::from_fn_with_state(context.clone(), finalize_response))
 }
 
 /// Middleware that serves an HTML 404 page to browsers for unknown paths. Without it, browsers would download
@@ -190,6 +212,7 @@ async fn finalize_response(State(context): State<ApiContext>, mut request: Reque
     let (path, form_slot) = (request.uri().path().to_owned(), FormSlot::default());
     request.extensions_mut().insert(form_slot.clone());
     let mut response = next.run(request).await;
+    let is_error_page = response.extensions().get::<PageError>().is_some();
     if let Some(error) = response.extensions().get::<PageError>() {
         let is_not_found = matches!(error.0.code(), Code::NotFound | Code::PermissionDenied);
         response = if is_get && is_not_found && !context.read_best_effort().await.is_fresh {
@@ -211,7 +234,7 @@ async fn finalize_response(State(context): State<ApiContext>, mut request: Reque
         .headers()
         .get(CONTENT_TYPE)
         .is_some_and(|content_type| content_type.as_bytes().starts_with(b"text/html"));
-    if is_html && !is_public && response.status() == StatusCode::OK {
+    if is_html && !is_public && !is_error_page {
         for origin in layout::peer_origins(&context) {
             policy.push(' ');
             policy.push_str(&origin);

@@ -76,15 +76,9 @@ struct NodePage {
     instances: Vec<Instance>,
     /// The consequences of removing the node. Set only for admins, and only if the node is drained or lost.
     removal: Option<RemovalDialog>,
-    /// Today's date in UTC.
-    today: String,
 }
 
-impl NodePage {
-    fn is_before_today(&self, wall_ms: &u64) -> bool {
-        format::date(wall_ms) != self.today
-    }
-}
+impl NodePage {}
 
 /// The consequences of removing a node.
 struct RemovalDialog {
@@ -203,7 +197,7 @@ pub(super) async fn detail_page(Path(node): Path<u64>, session: Session) -> Page
     } else {
         None
     };
-    render(&NodePage { layout, node, detail, canvas, instances, removal, today: format::date(&wall_clock()) })
+    render(&NodePage { layout, node, detail, canvas, instances, removal })
 }
 
 /// Creates a join token and shows the command for joining the cluster with it.

@@ -21,6 +21,7 @@ use tonic::Status;
 use super::confirm;
 use super::error_page::PageError;
 use super::form::FormFields;
+use super::forms::{FormContext, Notice};
 use crate::auth::caller::Caller;
 use crate::auth::sessions;
 use crate::context::ApiContext;
@@ -31,8 +32,9 @@ pub(super) struct Session {
     /// The context for reading the page's data; see [`ApiContext::for_read_request`].
     pub(super) context: ApiContext,
     pub(super) caller: Caller,
-    /// The CSRF token that every form must include.
-    pub(super) csrf_token: String,
+    pub(super) forms: FormContext,
+    /// The result of the form that has led to this page.
+    pub(super) notice: Option<Notice>,
     /// The log index that this node had applied before any of the page's data was read.
     pub(super) log_index: u64,
 }
@@ -46,11 +48,16 @@ impl FromRequestParts<ApiContext> for Session {
             .filter(|secret| sessions::is_from_this_cluster(context, secret))
         {
             Some(secret) => {
-                let csrf_token = derive_csrf_token(&secret);
+                let (page, sealed_notice) = Notice::split_from(&parts.uri);
+                let refused = parts.extensions.get().cloned();
+                let forms = FormContext { csrf_token: derive_csrf_token(&secret), page, refused };
                 let context = context.for_read_request().await;
-                sessions::authenticate_session(&context, &secret, client_address(parts))
-                    .await
-                    .map(|caller| Self { context, caller, csrf_token, log_index })
+                sessions::authenticate_session(&context, &secret, client_address(parts)).await.map(|caller| {
+                    let session = Self { context, caller, forms, notice: None, log_index };
+                    let notice =
+                        parts.extensions.get().cloned().or_else(|| Notice::open(&session, sealed_notice));
+                    Self { notice, ..session }
+                })
             }
             None => None,
         };
@@ -89,7 +96,7 @@ impl FromRequest<ApiContext> for PostedForm {
         let mut session = Session::from_request_parts(&mut parts, &fresh_context).await?;
         let fields = FormFields::read(&parts, body).await.map_err(PageError::into_response)?;
         let submitted_hash = hex::encode(Sha256::digest(fields.get("word")));
-        if hashes_equal(&submitted_hash, &hex::encode(Sha256::digest(&session.csrf_token))) {
+        if hashes_equal(&submitted_hash, &hex::encode(Sha256::digest(&session.forms.csrf_token))) {
             if let Some(key) = fields.idempotency_key() {
                 session.caller = session
                     .caller
@@ -125,10 +132,14 @@ pub(crate) fn client_address(parts: &Parts) -> Option<IpAddr> {
 }
 
 pub(crate) fn session_secret(headers: &HeaderMap) -> Option<SessionSecret> {
+    cookie(headers, SESSION_COOKIE)?.parse().ok()
+}
+
+pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut cookie_pairs =
         cookies.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    cookie_pairs.find(|(name, _)| *name == SESSION_COOKIE).and_then(|(_, value)| value.parse().ok())
+    cookie_pairs.find(|(own_name, _)| *own_name == name).map(|(_, value)| value)
 }
 
 fn derive_csrf_token(secret: &SessionSecret) -> String {
@@ -170,10 +181,7 @@ pub(super) fn safe_redirect_path(next: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use http::{HeaderMap, HeaderName, HeaderValue, Uri};
-
     use super::safe_redirect_path;
-    use crate::dashboard::form::is_same_origin;
 
     #[test]
     fn prevents_open_redirects() {
@@ -188,27 +196,5 @@ mod tests {
         ] {
             assert_eq!(safe_redirect_path(next), expected, "{next}");
         }
-    }
-
-    #[test]
-    fn rejects_cross_origin_forms() {
-        let check_with_uri = |uri: &'static str, headers: &[(&'static str, &'static str)], expected: bool| {
-            let headers: HeaderMap = headers
-                .iter()
-                .map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)))
-                .collect();
-            assert_eq!(is_same_origin(&Uri::from_static(uri), &headers), expected, "{uri} {headers:?}");
-        };
-        let check =
-            |headers: &[(&'static str, &'static str)], expected| check_with_uri("/code", headers, expected);
-        check(&[("host", "n1:7400")], true);
-        check(&[("host", "n1:7400"), ("origin", "https://n1:7400")], true);
-        check(&[("host", "n1:7400"), ("origin", "https://n1")], false);
-        check(&[("host", "n1:7400"), ("origin", "http://n1:7400")], false);
-        check(&[("host", "n1:7400"), ("origin", "null")], false);
-        check(&[("host", "n1:7400"), ("sec-fetch-site", "cross-site")], false);
-        check(&[("host", "n1:7400"), ("sec-fetch-site", "same-origin")], true);
-        check_with_uri("https://n1:7400/code", &[("origin", "https://n1:7400")], true);
-        check_with_uri("https://n1:7400/code", &[("origin", "https://n2:7400")], false);
     }
 }

@@ -1,4 +1,6 @@
 mod assets;
+mod domains;
+pub(super) mod forms;
 mod lists;
 mod logs_page;
 mod names;
@@ -89,7 +91,9 @@ impl<'a> Browser<'a> {
     /// Extracts the CSRF token from the page at `path`.
     pub(super) async fn csrf_token(&self, path: &str) -> String {
         let page = self.get(path).await.text;
-        let offset = page.find("name=\"word\" value=\"").expect("the page should contain a form");
+        let offset =
+            page.find("name=\"form:token\" value=\"").or_else(|| page.find("name=\"word\" value=\""));
+        let offset = offset.expect("the page should contain a form");
         page[offset..].split('"').nth(3).unwrap().to_owned()
     }
 }
@@ -276,11 +280,6 @@ async fn forms_apply_same_changes_as_cli() {
             "/projects/shop/production/variables",
         ),
         ("/projects".to_owned(), &[("name", "mail")], "/"),
-        (
-            "/domains/add".to_owned(),
-            &[("name", "a.example.com"), ("project", "shop"), ("environment", "production")],
-            "/domains",
-        ),
         ("/nodes/1/cordon".to_owned(), &[], "/nodes/1"),
     ] {
         let response = post(&path, fields).await;
@@ -293,8 +292,6 @@ async fn forms_apply_same_changes_as_cli() {
     let page = browser.get(&format!("{base_path}/variables")).await.text;
     assert!(page.contains("<code>KEY</code>") && !page.contains("CANARY-1"), "{page}");
     assert!(browser.get("/").await.text.contains("mail"));
-    assert!(browser.get("/domains").await.text.contains("a.example.com"));
-    assert!(browser.get(&format!("{base_path}/domains")).await.text.contains("<code>a.example.com</code>"));
     assert!(browser.get("/nodes").await.text.contains("cordoned"));
     // Clearing the setting restores the value from `temps.toml`.
     post(&format!("{base_path}/settings"), &[("settings.health.path", ""), ("was.health.path", "/up")]).await;
@@ -307,7 +304,6 @@ async fn forms_apply_same_changes_as_cli() {
         (format!("{base_path}/settings"), &[("settings.health.pat", "/up")], 400, "health.path"),
         (format!("{base_path}/scale"), &[("instances.web", "many")], 400, "many"),
         (format!("{base_path}/sing"), &[], 404, "sing"),
-        ("/domains/acme".to_owned(), &[("directory", "https://acme.example.com/")], 400, "terms"),
     ] {
         let response = post(&path, fields).await;
         assert_eq!(response.status, status, "{path}: {}", response.text);
@@ -338,9 +334,6 @@ async fn error_page_preserves_form_input() {
         [("word", token), ("name", "a b".to_owned()), ("url", "https://CANARY.example".to_owned())];
     let response = anna_browser.post("/notifications/add", &secret_fields, &[]).await;
     assert!(response.status >= 400 && !response.text.contains("CANARY"), "{}", response.text);
-    let key_fields = [secret_fields[0].clone(), ("private_key", "CANARY\r\nCANARY".to_owned())];
-    let page = anna_browser.post("/domains/add", &key_fields, &[]).await.text;
-    assert!(page.contains("<textarea name=\"private_key\"") && !page.contains("CANARY"), "{page}");
 }
 
 #[tokio::test]

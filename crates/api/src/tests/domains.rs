@@ -112,15 +112,10 @@ async fn certificate_of_a_shared_domain_needs_a_deployer_of_both_projects() {
     let browser = Browser::sign_in(&fixture.cluster).await;
     for project in ["web", "api"] {
         let [chain, key] = certificate(HOST);
-        let fields = [
-            ("word", browser.csrf_token("/").await),
-            ("project", project.to_owned()),
-            ("environment", "production".to_owned()),
-            ("name", HOST.to_owned()),
-            ("certificate", chain.clone()),
-            ("private_key", key),
-        ];
-        assert_eq!(browser.post("/domains/add", &fields, &[]).await.status, 303);
+        let target = format!("{project}/production");
+        let values =
+            [("target", target.as_str()), ("name", HOST), ("certificate", &chain), ("private_key", &key)];
+        browser.submit("/domains", "AddDomain", &values).await.asked("Replace the certificate").done(HOST);
         assert_eq!(fixture.chains(), [chain.trim()]);
     }
     assert!(fixture.cluster.log.state().domains.is_empty(), "an upload must not add a listed domain");

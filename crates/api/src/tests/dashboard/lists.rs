@@ -1,18 +1,10 @@
 //! Tests for the domains, notifications, access and audit log pages.
 
-use std::sync::Arc;
-
-use sha2::{Digest, Sha256};
-use temps_core::command::{AcmeUpdate, Command, DeliveryAttempt, DeliveryFailure, NewToken, NotifyCommand};
-use temps_core::model::{
-    Certificate, CertificateId, CertificateOrigin, ChannelSecret, ClusterState, MailSecurity, Receiver,
-    Redacted, Role, Topic,
-};
+use temps_core::command::{Command, DeliveryAttempt, DeliveryFailure, NewToken, NotifyCommand};
+use temps_core::model::{ChannelSecret, MailSecurity, Receiver, Role, Topic};
 use temps_identity::seal::{CHANNEL_PURPOSE, Seal};
 use temps_ledger::{Ledger, Proposal};
 use temps_wire::proto::RemovePersonRequest;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
 
 use super::super::cluster::{Cluster, deploy};
 use super::super::http::TestResponse;
@@ -63,7 +55,7 @@ pub(super) fn assert_contains(page: &str, texts: &[&str]) {
     }
 }
 
-fn assert_not_contains(page: &str, texts: &[&str]) {
+pub(super) fn assert_not_contains(page: &str, texts: &[&str]) {
     for text in texts {
         assert!(!page.contains(text), "{text:?} is in {page}");
     }
@@ -192,143 +184,6 @@ async fn shows_account_status_and_token_expiry() {
         let fields = [("name", "cd"), ("role", "viewer"), ("expires", expires), ALL_PROJECTS];
         user.assert_rejected("/access/create-token", &fields, expected_text).await;
     }
-}
-
-#[tokio::test]
-async fn verifies_domain_when_node_responds_at_every_address() {
-    let cluster = Cluster::start(1).await;
-    deploy(&cluster.client(), "v1").await;
-    let user = DashboardUser::sign_in(&cluster).await;
-    let scope_fields = [("project", "shop"), ("environment", "production")];
-    let domain_fields = |name| [("name", name), scope_fields[0], scope_fields[1]];
-    let page = user.submit_and_follow("/domains/add", &domain_fields("127.0.0.1")).await;
-    assert_contains(
-        &page,
-        &["127.0.0.1 belongs to shop (production). Point the DNS records of the domain at your machines"],
-    );
-    let page = user.submit_and_follow("/domains/add", &domain_fields("127.0.0.1")).await;
-    assert_contains(&page, &["127.0.0.1 already belongs to shop (production)."]);
-    user.submit_and_follow("/domains/add", &domain_fields("nowhere.invalid")).await;
-
-    let result_page = user.submit("/domains/verify", &[("name", "nowhere.invalid")]).await.text;
-    assert_contains(&result_page, &["does not point to this cluster", "No address: ", "A or AAAA record"]);
-
-    // Start a fake edge that answers the verification challenge.
-    let ca_fingerprint = cluster.nodes[0].identity.ca_fingerprint().unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port().to_string();
-    let edge_task = tokio::spawn(async move {
-        loop {
-            let (mut stream, _) = listener.accept().await.unwrap();
-            let mut buf = [0; 1_024];
-            let bytes_read = stream.read(&mut buf).await.unwrap();
-            let path = std::str::from_utf8(&buf[..bytes_read]).unwrap().split(' ').nth(1).unwrap();
-            let challenge = path.rsplit('/').next().unwrap();
-            let challenge_response =
-                hex::encode(Sha256::new().chain_update(ca_fingerprint.0).chain_update(challenge).finalize());
-            let response = format!(
-                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{challenge_response}",
-                challenge_response.len()
-            );
-            stream.write_all(response.as_bytes()).await.unwrap();
-        }
-    });
-    let fields = [("name", "127.0.0.1"), ("port", port.as_str())];
-    let result_page = user.submit("/domains/verify", &fields).await.text;
-    assert_contains(
-        &result_page,
-        &[">points to this cluster", "<code>127.0.0.1</code>", "a node of this cluster"],
-    );
-    assert_not_contains(&result_page, &["not this cluster"]);
-    // Verifying the domain triggers a retry of a failed certificate order.
-    let order_failure = AcmeUpdate::Failed {
-        name: "127.0.0.1".to_owned(),
-        reason: "no A".to_owned(),
-        retry_at: 1_800_000_000_000,
-        earliest_retry_at: None,
-    };
-    cluster.write(Command::Certify(order_failure)).await;
-    let result_page = user.submit("/domains/verify", &fields).await.text;
-    assert_contains(&result_page, &[">points to this cluster", "a new certificate is being ordered"]);
-    edge_task.abort();
-    assert!(edge_task.await.unwrap_err().is_cancelled());
-    let result_page = user.submit("/domains/verify", &fields).await.text;
-    assert_contains(&result_page, &["does not point to this cluster", "not this cluster", "cannot connect"]);
-}
-
-#[tokio::test]
-async fn shows_domain_origin_and_failed_renewal() {
-    let mut state = ClusterState::default();
-    let certificate = Certificate {
-        names: ["old.example".to_owned()].into(),
-        chain: String::new(),
-        key: Redacted(String::new()),
-        not_before: 0,
-        not_after: 1_800_000_000_000,
-        renew_at: 0,
-        issuer: "R11".to_owned(),
-        origin: CertificateOrigin::Acme,
-        environment: None,
-    };
-    Arc::make_mut(&mut state.tls.certificates).insert(CertificateId(1), certificate);
-    let cluster = Cluster::start_from(1, state).await;
-    deploy(&cluster.client(), "v1").await;
-    let user = DashboardUser::sign_in(&cluster).await;
-    for name in ["old.example", "new.example"] {
-        let fields = [("name", name), ("project", "shop"), ("environment", "production")];
-        user.submit_and_follow("/domains/add", &fields).await;
-    }
-    let acme_fields =
-        [("directory", "https://ca.example/dir"), ("email", "ops@example.com"), ("terms", "on")];
-    let acme_fields = [&acme_fields[..], &[("root", "-----BEGIN\r\nCERTIFICATE-----\r\n")]].concat();
-    user.submit_and_follow("/domains/acme", &acme_fields).await;
-    let order_failure = AcmeUpdate::Failed {
-        name: "old.example".to_owned(),
-        reason: "no A".to_owned(),
-        retry_at: 1_800_000_000_000,
-        earliest_retry_at: None,
-    };
-    cluster.write(Command::Certify(order_failure)).await;
-    let page = user.page("/domains").await;
-    let renewal_text = "R11, until 2027-01-15 (renewal failed: no A, retrying at 2027-01-15T08:00:00Z)";
-    assert_contains(&page, &["not renewed</span>", renewal_text, "<td>being ordered</td>"]);
-    assert_contains(&page, &["<td>default domain</td>", "<td>cannot be ordered for this domain</td>"]);
-    // The ACME form is prefilled, so the configuration can be edited in place without losing unchanged
-    // fields.
-    assert_contains(
-        &page,
-        &["value=\"https://ca.example/dir\"", "value=\"ops@example.com\"", "-----BEGIN\nCERTIFICATE-----"],
-    );
-    assert_contains(&user.submit_and_follow("/domains/acme", &acme_fields).await, &["Nothing was changed"]);
-    let changed_fields = [&acme_fields[..1], &[("email", "tls@example.com")], &acme_fields[2..]].concat();
-    assert_contains(
-        &user.submit_and_follow("/domains/acme", &changed_fields).await,
-        &["with the contact address tls@example.com"],
-    );
-    let root_cert = cluster.log.state().tls.acme.clone().unwrap().root_cert.unwrap();
-    assert_eq!(root_cert, "-----BEGIN\nCERTIFICATE-----\n");
-    // An outdated page changes only the field that was edited in it.
-    let shown =
-        [("email", "ops@example.com"), ("was.email", "ops@example.com"), ("root", ""), ("was.root", "PEM")];
-    let page = user.submit_and_follow("/domains/acme", &shown).await;
-    assert_contains(&page, &["with the contact address tls@example.com."]);
-    assert_contains(&user.submit_and_follow("/domains/acme", &shown[..2]).await, &["Nothing was changed"]);
-}
-
-#[tokio::test]
-async fn changes_and_forgets_the_cluster_domain() {
-    let cluster = Cluster::start(1).await;
-    deploy(&cluster.client(), "v1").await;
-    let user = DashboardUser::sign_in(&cluster).await;
-    let refusal = user.submit("/domains/cluster", &[("name", "apps.example:8080")]).await.text;
-    assert_contains(&refusal, &["must not have a scheme, a port or a path"]);
-    let page = user.submit_and_follow("/domains/cluster", &[("name", "Apps.Example.")]).await;
-    assert_contains(
-        &page,
-        &["shop.apps.example", "<td>former domain</td>", "localhost still serves 1 address."],
-    );
-    let page = user.submit_and_follow("/domains/forget", &[("name", "localhost")]).await;
-    assert_not_contains(&page, &["shop.localhost", "Forget"]);
 }
 
 #[tokio::test]

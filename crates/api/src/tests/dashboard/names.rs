@@ -14,14 +14,13 @@ async fn forms_create_a_name_only_on_purpose() {
     for cluster in [current.serve_state(state).await, current] {
         let (user, format) = (DashboardUser::sign_in(&cluster).await, cluster.log.state().version);
         user.submit_and_follow("/projects", &[("name", "shop")]).await;
-        let fields = [("name", "www.example.com"), ("project", "shop"), ("environment", "producton")];
-        let refusal = user.submit("/domains/add", &fields).await;
-        assert_eq!(refusal.status, 404);
-        assert_contains(&refusal.text, &["did you mean", "temps projects create shop -e producton"]);
+        let mut form = user.browser.fill("/domains", "AddDomain", &[("name", "www.example.com")]).await;
+        form.fields.insert(0, ("target".to_owned(), "shop/producton".to_owned()));
+        assert_eq!(user.browser.send(&form).await.refused("", "did you mean").status, 404);
         assert_eq!(cluster.log.state().environments.len(), 0);
 
         user.submit_and_follow("/projects", &[("name", "shop"), ("environment", "producton")]).await;
-        assert_contains(&user.submit_and_follow("/domains/add", &fields).await, &["www.example.com"]);
+        user.browser.submit("/domains", "AddDomain", &[("name", "www.example.com")]).await.done("producton");
         assert_eq!(cluster.log.state().version, format);
     }
 }

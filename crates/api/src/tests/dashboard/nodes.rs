@@ -92,8 +92,11 @@ async fn node_pages_show_same_status_as_cli() {
     assert!(status_banner(&page).contains("node-2: draining, degraded"), "{}", status_banner(&page));
     // Events from earlier days are shown with their date.
     let past_event_html =
-        "<time data-day=\"past\" datetime=\"1970-01-01T00:00:01Z\">1970-01-01 00:00:01</time>";
-    assert!(page.contains(past_event_html) && page.contains("<li><time datetime=\"2"), "{page}");
+        "<time data-style=\"short\" datetime=\"1970-01-01T00:00:01Z\">1970-01-01 00:00:01</time>";
+    assert!(
+        page.contains(past_event_html) && page.contains("<time data-style=\"short\" datetime=\"2"),
+        "{page}"
+    );
     let page = browser.get("/nodes").await.text;
     assert!(page.contains("All 3 nodes are up") && page.contains("up, leader</span>"), "{page}");
     assert!(!browser.get("/nodes/3").await.text.contains("<td>i1</td>"), "i1 runs on another node");
