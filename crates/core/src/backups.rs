@@ -90,6 +90,9 @@ fn restore_source(state: &ClusterState, set: &VolumeSet) -> Option<String> {
 pub fn has_data(state: &ClusterState, destination: &str) -> bool {
     state.backup_destinations.get(destination).is_some_and(|d| d.is_default || !d.images.saved.is_empty())
         || state.databases.values().any(|d| d.settings.destination.as_deref() == Some(destination))
+        || databases::all(state)
+            .filter_map(|view| view.recovery_source())
+            .any(|r| r.destination == destination)
         || state.volumes.values().any(|set| restore_source(state, set).as_deref() == Some(destination))
 }
 

@@ -184,6 +184,26 @@ impl<'a> DatabaseView<'a> {
             .filter(|_| self.store.restorable_span().is_none())
     }
 
+    /// Returns the repository that a recovery of the cluster would restore: the last one in a bucket that has
+    /// backups. If none is recorded, this is the present one, which may have got a backup since. Returns `None`
+    /// if the backups are only in the cluster.
+    #[must_use]
+    pub fn recovery_source(self) -> Option<FormerRepository> {
+        if let Some(former) = self.unreplaced_repository() {
+            return Some(former.clone());
+        }
+        let (destination, archive) = match self.store.previous_bucket() {
+            Some(previous) => (&previous.destination, &previous.archive),
+            None => (&self.database.settings.destination, &self.store.archive),
+        };
+        Some(FormerRepository {
+            id: self.database.repository,
+            destination: destination.clone()?,
+            archive: archive.clone(),
+            abandoned_timelines: self.database.abandoned_timelines.clone(),
+        })
+    }
+
     /// Whether the database has a primary whose archiving works, so that new writes become restorable.
     #[must_use]
     pub fn is_archiving(self) -> bool {

@@ -59,12 +59,12 @@ pub fn database_with_newer_repository<'a>(
     earlier: &ClusterState,
     later: &'a ClusterState,
 ) -> Option<&'a str> {
-    let newest_data = |view: DatabaseView<'_>| match view.unreplaced_repository() {
-        Some(former) => Some((former.destination.clone(), former.id)),
-        None => Some((view.database.settings.destination.clone()?, view.database.repository)),
-    };
+    let newest_data =
+        |view: DatabaseView<'_>| view.recovery_source().map(|found| (found.destination, found.id));
     let has_moved = |view: &DatabaseView<'_>| {
-        let has_data = view.store.restorable_span().is_some() || view.unreplaced_repository().is_some();
+        let has_data = view.store.restorable_span().is_some()
+            || view.unreplaced_repository().is_some()
+            || view.store.previous_bucket().is_some();
         let old = earlier.databases.get(&view.database.id).map(|old| DatabaseView::new(earlier, old));
         has_data
             && newest_data(*view).is_some()

@@ -1,7 +1,7 @@
 //! Finds what depends on a backup destination, so that it is not removed or pointed elsewhere by accident.
 
 use super::{images, is_application, is_stored_in};
-use crate::model::{ClusterState, VolumeSet};
+use crate::model::{ClusterState, Database, VolumeSet};
 use crate::releasing::Harm;
 use crate::volumes;
 
@@ -36,13 +36,15 @@ fn users(state: &ClusterState, name: &str) -> Vec<String> {
             || is_application(state, set) && volumes::rules(state, set).to.as_deref() == Some(name)
     };
     let volumes = state.volumes.values().filter(uses_it);
-    let recovered =
-        state.databases.values().filter(|d| d.former_repositories.iter().any(|r| r.destination == name));
+    let has_recovered_from_it = |d: &Database| d.former_repositories.iter().any(|r| r.destination == name);
+    let recovered = state.databases.values().filter(|database| has_recovered_from_it(database));
     let moving = crate::databases::all(state).filter(|view| {
         view.store.previous_backups().is_some_and(|previous| previous.destination.as_deref() == Some(name))
     });
-    let removed = crate::databases::removed::all(state)
-        .filter(|removed| removed.database.settings.destination.as_deref() == Some(name));
+    let removed = crate::databases::removed::all(state).filter(|removed| {
+        removed.database.settings.destination.as_deref() == Some(name)
+            || has_recovered_from_it(&removed.database)
+    });
     (is_only_backup.then(|| "the cluster's settings and secrets".to_owned()).into_iter())
         .chain((destination.is_default || images::depend_on(state, name)).then(|| "the images".to_owned()))
         .chain(volumes.map(|set| format!("the volumes of {} ({})", set.project, set.environment)))

@@ -59,7 +59,12 @@ fn to_proto(state: &ClusterState, removed: &RemovedDatabase) -> proto::RemovedDa
         id: removed.reference(),
         name: removed.database.name.clone(),
         engine: settings.engine.name().to_owned(),
-        place: settings.destination.clone().or_else(node).unwrap_or_default(),
+        place: removed
+            .view(state)
+            .recovery_source()
+            .map(|source| source.destination)
+            .or_else(node)
+            .unwrap_or_default(),
         restorable_from_ms,
         restorable_until_ms,
         removed_ms,

@@ -19,6 +19,12 @@ impl ApplyContext<'_> {
     pub(super) fn leave_backup_place(&mut self, id: ProjectId) {
         let destination = self.database(id).settings.destination.clone();
         let is_recorded = self.format.keeps_removed_databases();
+        // The record starts empty in the new place, so the repository from before a recovery would appear to
+        // have the newest data again. It only does if the present place never had a restorable backup.
+        let is_replaced = !is_recorded || self.view(id).unreplaced_repository().is_none();
+        if is_replaced && let Some(origin) = &mut self.database_mut(id).origin {
+            origin.former_repository = None;
+        }
         let store = self.store_mut(id);
         let (archive, backups) = (store.archive.clone(), mem::take(&mut store.backups));
         if is_recorded {

@@ -143,12 +143,6 @@ impl ApplyContext<'_> {
             self.store_mut(id).backup_move = None;
             self.store_mut(id).backups_moved_at =
                 self.format.tracks_backup_progress().then_some(self.state.clock);
-            // Clear the reference to the former backup repository. The repository at the new destination
-            // starts empty, so a remaining reference would make the former repository appear to have the
-            // newest data.
-            if let Some(origin) = &mut self.database_mut(id).origin {
-                origin.former_repository = None;
-            }
         }
         if settings.memory > old.memory {
             self.store_mut(id).oom_kill = None;

@@ -1,7 +1,7 @@
 //! Resets and restores databases when their cluster is recovered.
 
 use crate::apply::ApplyContext;
-use crate::model::{CopyId, Database, DatabaseOrigin, DatabaseStore, FormerRepository, ProjectId};
+use crate::model::{CopyId, Database, DatabaseOrigin, DatabaseStore, ProjectId};
 use crate::recovery;
 
 impl ApplyContext<'_> {
@@ -34,20 +34,12 @@ impl ApplyContext<'_> {
     pub(in crate::apply) fn restore_database_in_place(&mut self, id: ProjectId) {
         let view = self.view(id);
         let mut old = view.database.clone();
-        if old.settings.destination.is_none() && !old.settings.is_cache {
+        let source = view.recovery_source();
+        if source.is_none() && !old.settings.is_cache {
             return;
         }
-        if let Some(destination) = old.settings.destination.clone()
-            && view.unreplaced_repository().is_none()
-        {
-            let archive = view.store.archive.clone();
-            let abandoned_timelines = old.abandoned_timelines;
-            old.former_repositories.push(FormerRepository {
-                id: old.repository,
-                destination,
-                archive,
-                abandoned_timelines,
-            });
+        if view.unreplaced_repository().is_none() {
+            old.former_repositories.extend(source);
         }
         if recovery::is_rehearsal(self.state) {
             (old.settings.destination, old.settings.copies) = (None, 1);

@@ -185,6 +185,11 @@ impl DatabaseStore {
     pub(crate) fn previous_backups(&self) -> Option<&PreviousPlace> {
         self.previous_place.as_ref().filter(|place| place.backups.oldest.is_some())
     }
+
+    /// Returns the previous place if it has backups that outlive the cluster.
+    pub(crate) fn previous_bucket(&self) -> Option<&PreviousPlace> {
+        self.previous_backups().filter(|place| place.destination.is_some())
+    }
 }
 
 impl DiskSpace {

@@ -2,7 +2,7 @@
 
 mod access;
 mod names;
-mod removal;
+pub(super) mod removal;
 mod shared_image;
 mod standby_loss;
 mod unattended;

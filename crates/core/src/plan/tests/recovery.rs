@@ -1,13 +1,15 @@
 //! The order in which a recovered cluster brings things back, and what it reports.
 
-use super::databases::PRIMARY;
+use super::databases::removal::creation;
+use super::databases::{PRIMARY, request};
 use super::prepare::build_source;
 use super::{Cluster, deploy_command, new_node, web_spec};
 use crate::apply::{DataRecovery, Recovery, next_node_id, recover};
 use crate::backups::{self, images};
-use crate::command::{AddressCommand, Command, Lifecycle, NewNode};
+use crate::command::{AddressCommand, Command, DatabaseRequest, Lifecycle, NewNode};
+use crate::databases::removed;
 use crate::invariants;
-use crate::model::{AddressMethod, DAY, DataEvent, EventKind, RuntimeKind};
+use crate::model::{AddressMethod, BackupTarget, DAY, DataEvent, EventKind, FormerRepository, RuntimeKind};
 use crate::recovery::database_with_newer_repository;
 use crate::recovery::report::{self, Progress};
 
@@ -47,6 +49,26 @@ impl Cluster {
         report::items(&self.state, self.now).into_iter().map(|item| item.progress).collect()
     }
 
+    /// Returns the repository that the pending restore reads, if that is not its source's present one.
+    fn restored_repository(&self) -> &FormerRepository {
+        let origin = self.database().database.pending_origin().unwrap();
+        let source = removed::source(&self.state, origin.id).unwrap();
+        source.database.former_repository(origin.former_repository).unwrap()
+    }
+
+    /// Returns a cluster whose database has a backup in `offsite`, and with the further destination `other`.
+    fn with_two_buckets() -> Self {
+        let mut cluster = Self::with_database().protected();
+        cluster.back_up_database();
+        let mut other = cluster.state.backup_destinations["offsite"].clone();
+        other.is_default = false;
+        if let BackupTarget::Bucket { prefix, .. } = &mut other.target {
+            "other".clone_into(prefix);
+        }
+        cluster.state.backup_destinations.insert("other".to_owned(), other);
+        cluster
+    }
+
     fn finish_database_restore(&mut self) {
         assert!(self.put(1, "leader", "") && self.put(1, "members/copy-1", PRIMARY));
         self.advance(2_000);
@@ -84,6 +106,62 @@ fn database_keeps_its_url_and_is_recovered_from_its_newest_repository_with_data(
     assert_eq!(database_with_newer_repository(&first_backup, &cluster.state), Some("db"));
     cluster.lose_all_machines();
     assert_eq!(source(&cluster), database.repository);
+}
+
+#[test]
+fn recovery_during_a_move_reads_the_bucket_that_the_backups_have_left() {
+    for place in ["other", "cluster"] {
+        // After a recovery without a new backup, the place that the backups leave is empty too.
+        for is_recovered in [false, true] {
+            let mut cluster = Cluster::with_two_buckets();
+            let before = cluster.state.clone();
+            if is_recovered {
+                cluster.lose_all_machines();
+                cluster.finish_database_restore();
+            }
+            cluster.move_backups_to(place);
+            assert_eq!(database_with_newer_repository(&before, &cluster.state), None);
+            cluster.lose_all_machines();
+            let source = cluster.restored_repository();
+            assert_eq!((source.destination.as_str(), source.id, source.archive.until), ("offsite", 0, 3));
+            assert_eq!(cluster.progress()[0], working("restoring its data"));
+        }
+    }
+}
+
+#[test]
+fn recovery_reads_the_last_place_that_got_a_backup() {
+    let mut cluster = Cluster::with_two_buckets();
+    cluster.lose_all_machines();
+    cluster.finish_database_restore();
+    let repository = cluster.database().database.repository;
+    cluster.move_backups_to("other");
+    let moving = cluster.state.clone();
+    cluster.back_up_database();
+    cluster.move_backups_to("offsite");
+    assert_eq!(database_with_newer_repository(&moving, &cluster.state), Some("db"));
+    assert!(backups::has_data(&cluster.state, "other"));
+    cluster.lose_all_machines();
+    let source = cluster.restored_repository();
+    assert_eq!((source.destination.as_str(), source.id), ("other", repository));
+}
+
+#[test]
+fn database_that_is_recovered_moved_and_removed_without_a_backup_is_restored_from_before_the_recovery() {
+    for place in ["other", "cluster"] {
+        let mut cluster = Cluster::with_two_buckets();
+        cluster.lose_all_machines();
+        cluster.finish_database_restore();
+        cluster.move_backups_to(place);
+        let (project, environment) = ("shop".to_owned(), "production".to_owned());
+        cluster.write(request(DatabaseRequest::Unlink { project, environment }));
+        let reference = cluster.remove_and_find().reference();
+        let harm = backups::usage::harm_of_abandoning(&cluster.state, "offsite", &[]).unwrap();
+        assert!(harm.text.contains(&reference), "{}", harm.text);
+        cluster.write(creation(Some((&reference, None))));
+        let source = cluster.restored_repository();
+        assert_eq!((source.destination.as_str(), source.id), ("offsite", 0));
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::DataRecovery;
 use crate::apply::ApplyContext;
 use crate::backups::{self, images};
+use crate::databases::DatabaseView;
 use crate::model::{
     EnvironmentId, EnvironmentStatus, EventKind, Phase, RecoveredApplication, RecoveredVolumes,
     RecoveryRecord, RecoveryStage, Spec,
@@ -23,7 +24,7 @@ impl ApplyContext<'_> {
             (self.state.databases.values()).filter(|database| !database.is_removed).partition(|database| {
                 backups::is_permanent(database)
                     || database.settings.is_cache
-                    || database.settings.destination.is_some()
+                    || DatabaseView::new(self.state, database).recovery_source().is_some()
             });
         let mut record = RecoveryRecord {
             backup: data.backup.clone(),

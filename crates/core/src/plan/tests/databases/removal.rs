@@ -13,7 +13,7 @@ use crate::nodes::assignment::assignment;
 
 const REFERENCE: &str = "db@1";
 
-fn creation(origin: Option<(&str, Option<Millis>)>) -> Command {
+pub(in crate::plan::tests) fn creation(origin: Option<(&str, Option<Millis>)>) -> Command {
     request(DatabaseRequest::Create(Box::new(NewDatabase {
         context: Artifact::bundle("c".repeat(64), 1),
         changes: DatabaseChanges { copies: Some(1), ..DatabaseChanges::default() },
@@ -56,16 +56,16 @@ impl Cluster {
         assert!(self.store(DatabasePart::Backups, StoreWrite::Backups(status)));
     }
 
-    fn move_backups_to(&mut self, place: &str) {
+    pub(in crate::plan::tests) fn move_backups_to(&mut self, place: &str) {
         let changes = DatabaseChanges { destination: Some(place.to_owned()), ..DatabaseChanges::default() };
         self.write(request(DatabaseRequest::Update { changes, context: None }));
     }
 
     /// Removes the database without saving its last writes, and returns its record.
-    fn remove_and_find(&mut self) -> RemovedDatabase {
+    pub(in crate::plan::tests) fn remove_and_find(&mut self) -> RemovedDatabase {
         self.write(request(DatabaseRequest::Remove));
         self.advance(11 * 60_000);
-        removed::find(&self.state, REFERENCE).unwrap().clone()
+        removed::all(&self.state).next().unwrap().clone()
     }
 
     fn promote_first_copy(&mut self) {
