@@ -95,7 +95,7 @@ fn actions() -> Router<ApiContext> {
         // access
         // backups
         // databases
-        // deployments
+        .merge(deployments::actions())
         .merge(domains::actions())
 
     // nodes

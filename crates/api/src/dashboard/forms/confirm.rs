@@ -34,6 +34,8 @@ pub(in crate::dashboard) struct Answer {
     pub(in crate::dashboard) accept: Vec<String>,
     /// The newest deployment at the time of the comparison.
     pub(in crate::dashboard) seen: Option<u64>,
+    /// The deployment to which the comparison rolls back.
+    pub(in crate::dashboard) target: Option<u64>,
 }
 
 /// A form that waits for its confirmation.
@@ -82,7 +84,7 @@ impl Question {
         if !accept.iter().all(|name| submitted.all(ACCEPT_FIELD).contains(name)) {
             return Err("Nothing was changed. Accept each change that is marked below, or go back.");
         }
-        Ok(Answer { accept, seen: Some(self.comparison.newest_deployment) })
+        Ok(Answer { accept, seen: Some(self.comparison.newest_deployment), target: self.comparison.target })
     }
 
     pub(super) fn page(

@@ -1,6 +1,9 @@
 //! The deployment list, the live deployment page and the instance page.
 
+mod releasing;
+
 use askama::Template;
+use axum::Router;
 use axum::extract::{Path, Query, State};
 use futures_util::TryStreamExt;
 use serde::Deserialize;
@@ -20,6 +23,7 @@ use tonic::Status;
 use super::canvas::Canvas;
 use super::environment::load_environment;
 use super::error_page::PageError;
+use super::forms::FormRoutes;
 use super::layout::Layout;
 use super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
 use super::phases::{PhaseProgress, phase_progress};
@@ -31,8 +35,13 @@ use super::track_record::DeploymentHistory;
 use super::{PageResult, format, render};
 use crate::context::ApiContext;
 use crate::operations::Operations;
+pub(super) use releasing::{Restart, RollBack};
 
 const MAX_CHART_POINTS: u64 = 120;
+
+pub(super) fn actions() -> Router<ApiContext> {
+    Router::new().form::<RollBack>().form::<Restart>()
+}
 
 #[derive(Template)]
 #[template(path = "deployments.html")]
