@@ -11,7 +11,6 @@ mod view;
 mod wait;
 
 use serde_json::json;
-use temps_core::databases::parameters::NEED_RESTART;
 use temps_core::model::DatabaseEngine;
 use temps_core::version::{DATABASES_FORMAT, FORMAT_0_16};
 use temps_project::Directory;
@@ -97,13 +96,8 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
                 let reason = format!("there is no link from {project} ({environment}) to {database}");
                 return Err(Failure::other(escape(&reason)).help("`temps databases show` lists the links"));
             }
-            confirm(
-                console,
-                &format!(
-                    "Close the connections of {project} ({environment}) to {database}, and refuse new ones?"
-                ),
-                consent,
-            )?;
+            let question = wording::unlink_question(&database, &project, &environment);
+            confirm(console, &format!("{question}?"), consent)?;
             let request = UnlinkDatabaseRequest { database, project, environment };
             client.send(&request, Api::unlink_database).await?;
             let UnlinkDatabaseRequest { database, project, environment } = request;
@@ -134,14 +128,13 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             follow(console, &database, changed, Goal::Tested, wait).await
         }
         DatabasesCommand::Switch { database, to, wait, consent } => {
-            confirm_if_unpooled(console, &fetch(&client, &database).await?, consent)?;
+            confirm_risks(console, wording::switch_risk(&fetch(&client, &database).await?), consent)?;
             let request = DatabaseCopyRequest { database, copy: to.unwrap_or_default() };
             let changed = client.send(&request, Api::switch_database).await?;
             follow(console, &request.database, changed, Goal::Switched, wait).await
         }
         DatabasesCommand::Promote { database, copy, wait, consent } => {
-            let question =
-                escape(&format!("Promote {copy}? Confirmed writes that it lacks are lost for good."));
+            let question = escape(&format!("Promote {copy}? {}", wording::PROMOTION_LOSS));
             let mode = console.settings.confirm_mode(consent);
             console.screen.confirm_by_name(&question, &database, mode)?;
             let request = DatabaseCopyRequest { database, copy };
@@ -222,53 +215,18 @@ async fn update(
     let client = console.client()?;
     let database = fetch(&client, &name).await?;
     let rebuild = options == DatabaseOptions::default();
-    let old = database.options.clone().unwrap_or_default();
-    if !options.backups_to.is_empty() && options.backups_to != old.backups_to {
-        confirm(
-            console,
-            &format!("The restorable span of {name} begins again in {}. Continue?", options.backups_to),
-            consent,
-        )?;
-    }
-    if options.copies.is_some_and(|copies| copies < old.copies())
-        || options.keep_days.is_some_and(|days| days < old.keep_days())
-    {
-        confirm(console, &format!("This deletes standbys or backups of {name}. Continue?"), consent)?;
-    }
-    let needs_restart = NEED_RESTART.iter().any(|name| options.settings.contains_key(*name));
-    if rebuild || needs_restart || options.memory_bytes.is_some() || !options.extensions.is_empty() {
-        if database.copies.len() == 1 {
-            confirm(
-                console,
-                &format!("{name} has a single copy, which is down while it restarts. Continue?"),
-                consent,
-            )?;
-        } else {
-            confirm_if_unpooled(console, &database, consent)?;
-        }
-    }
+    confirm_risks(console, wording::update_risks(&database, &options, rebuild), consent)?;
     let request = UpdateDatabaseRequest { database: name, options: Some(options), rebuild };
     let changed = client.send(&request, Api::update_database).await?;
     follow(console, &request.database, changed, Goal::Settled, wait).await
 }
 
-fn confirm_if_unpooled(
+fn confirm_risks(
     console: &mut Console,
-    database: &Database,
+    risks: impl IntoIterator<Item = String>,
     consent: ConfirmArgs,
 ) -> Result<(), Failure> {
-    let mut unpooled: Vec<_> =
-        database.links.iter().filter(|link| !link.pool).map(wording::application).collect();
-    unpooled.dedup();
-    if unpooled.is_empty() || database.copies.is_empty() {
-        return Ok(());
-    }
-    let subject = if wording::is_postgres(database) { "Without the pool, the" } else { "The" };
-    confirm(
-        console,
-        &format!("{subject} switchover closes the connections of {}. Continue?", unpooled.join(", ")),
-        consent,
-    )
+    risks.into_iter().try_for_each(|risk| confirm(console, &format!("{risk} Continue?"), consent))
 }
 
 fn confirm(console: &mut Console, question: &str, consent: ConfirmArgs) -> Result<(), Failure> {

@@ -14,9 +14,10 @@ use temps_core::version::VOLUMES_FORMAT;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     EnvironmentVolumes, ListVolumesRequest, ListVolumesResponse, MoveVolumesRequest, RemoveVolumeRequest,
-    RestoreVolumesRequest, Volume, VolumesRequest,
+    RestoreVolumesRequest, VolumesRequest,
 };
 use temps_wire::states::VolumeState;
+use temps_wire::wording::volumes as wording;
 
 use super::{Console, versions};
 use crate::exit::{Code, Failure};
@@ -204,8 +205,9 @@ async fn restore(
             .map_or_else(|| "the newest backup".to_owned(), |id| format!("backup {}", escape(id))),
     };
     let question = format!(
-        "Restart {} with {source}? It loses what was written since, which stays in the replaced volumes for `temps volumes adopt`.",
-        view::subject(&set)
+        "Restart {} with {source}? {} for `temps volumes adopt`.",
+        view::subject(&set),
+        wording::RESTORE_LOSS
     );
     let mode = console.settings.confirm_mode(consent);
     console.screen.confirm(&question, mode)?;
@@ -234,7 +236,7 @@ async fn remove(
         if let Some(kept) = kept.iter().find(|kept| kept.id == *id) {
             console.check_owner(&format!("v{id}"), (&kept.project, &kept.environment), owner)?;
             requests.push(RemoveVolumeRequest { project: kept.project.clone(), volume: *id });
-            descriptions.push(kept::describe(kept));
+            descriptions.push(escape(&wording::describe_kept(kept)));
             continue;
         }
         let found =
@@ -250,7 +252,7 @@ async fn remove(
             );
         }
         requests.push(RemoveVolumeRequest { project: set.project.clone(), volume: *id });
-        descriptions.push(describe(set, volume));
+        descriptions.push(escape(&wording::describe(set, volume)));
     }
     let mode = console.settings.confirm_mode(consent);
     console.screen.confirm(&format!("Permanently delete {}?", descriptions.join(", ")), mode)?;
@@ -266,10 +268,6 @@ async fn remove(
         )?;
     }
     Ok(())
-}
-
-fn describe(set: &EnvironmentVolumes, Volume { id, name, node, .. }: &Volume) -> String {
-    format!("v{id} ({} of {} on {})", escape(name), view::subject(set), escape(node))
 }
 
 fn request_for(set: &EnvironmentVolumes) -> VolumesRequest {

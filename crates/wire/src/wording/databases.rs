@@ -2,13 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use temps_core::databases::parameters::NEED_RESTART;
 use temps_core::model::DatabaseEngine;
 use temps_core::text;
 
 use crate::proto::{
-    Database, DatabaseActivity, DatabaseBackups, DatabaseCopy, DatabaseLink, DatabaseTransaction,
+    Database, DatabaseActivity, DatabaseBackups, DatabaseCopy, DatabaseLink, DatabaseOptions,
+    DatabaseTransaction,
 };
 use crate::states::CopyRole;
+
+/// What a forced promotion of a copy loses.
+pub const PROMOTION_LOSS: &str = "Confirmed writes that it lacks are lost for good.";
+/// What happens if a rotation revokes the old passwords at once.
+pub const REVOCATION_RISK: &str = "Its applications fail until they have restarted.";
 
 /// Returns the database's engine. Defaults to PostgreSQL, because nodes before 0.16 do not send it.
 #[must_use]
@@ -174,4 +181,80 @@ pub fn removal_effect(database: &Database) -> String {
         Some(_) => "It has no backup yet, so Temps may be unable to restore it".to_owned(),
         None => "Temps cannot restore it afterwards".to_owned(),
     }
+}
+
+/// Says what an update loses or interrupts, in one sentence for each risk. `changes` has only the options
+/// that the update sets.
+#[must_use]
+pub fn update_risks(database: &Database, changes: &DatabaseOptions, rebuild: bool) -> Vec<String> {
+    let (name, old) = (&database.name, database.options.clone().unwrap_or_default());
+    let mut risks = Vec::new();
+    if !changes.backups_to.is_empty() && changes.backups_to != old.backups_to {
+        risks.push(format!("The restorable span of {name} begins again in {}.", changes.backups_to));
+    }
+    if changes.copies.is_some_and(|copies| copies < old.copies())
+        || changes.keep_days.is_some_and(|days| days < old.keep_days())
+    {
+        risks.push(format!("This deletes standbys or backups of {name}."));
+    }
+    let needs_restart = NEED_RESTART.iter().any(|name| changes.settings.contains_key(*name));
+    if rebuild || needs_restart || changes.memory_bytes.is_some() || !changes.extensions.is_empty() {
+        risks.extend(match database.copies.len() {
+            1 => Some(format!("{name} has a single copy, which is down while it restarts.")),
+            _ => switch_risk(database),
+        });
+    }
+    risks
+}
+
+/// Names the applications whose connections a switchover closes, if there are any.
+#[must_use]
+pub fn switch_risk(database: &Database) -> Option<String> {
+    let mut unpooled: Vec<_> = database.links.iter().filter(|link| !link.pool).map(application).collect();
+    unpooled.dedup();
+    let subject = if is_postgres(database) { "Without the pool, the" } else { "The" };
+    (!unpooled.is_empty() && !database.copies.is_empty())
+        .then(|| format!("{subject} switchover closes the connections of {}.", unpooled.join(", ")))
+}
+
+/// Returns the question before an application is unlinked, without its question mark.
+#[must_use]
+pub fn unlink_question(database: &str, project: &str, environment: &str) -> String {
+    format!("Close the connections of {project} ({environment}) to {database}, and refuse new ones")
+}
+
+/// Returns the question before a rotation of the passwords, without its question mark.
+#[must_use]
+pub fn rotation_question(database: &str, now: bool) -> String {
+    match now {
+        true => format!("Revoke all URLs of {database} now"),
+        false => {
+            format!("Restart the applications of {database} with new URLs, and then revoke the old ones")
+        }
+    }
+}
+
+/// Says which secrets the requested `link` has set, and what it has kept of an earlier link. `restart` names
+/// the way to restart an application.
+#[must_use]
+pub fn link_result(database: &Database, link: &DatabaseLink, restart: &str) -> String {
+    let linked = application(link);
+    let variable =
+        if link.variable.is_empty() { engine(database).default_variable() } else { &link.variable };
+    let recorded =
+        database.links.iter().find(|other| application(other) == linked && other.variable == variable);
+    let secrets = match recorded.map_or("", |link| &link.direct_variable) {
+        "" => format!("secret {variable}"),
+        direct => format!("secrets {variable} and {direct}"),
+    };
+    let kept = match recorded {
+        Some(recorded) if recorded.read_only && !link.read_only => " It stays read-only.".to_owned(),
+        Some(recorded) if !recorded.role.is_empty() && link.role.is_empty() => {
+            format!(" It keeps the role {}.", recorded.role)
+        }
+        _ => String::new(),
+    };
+    let pool =
+        if recorded.is_some_and(|recorded| recorded.pool && !link.pool) { " It keeps the pool." } else { "" };
+    format!("{linked} gets the {secrets} with its next deployment or {restart}.{kept}{pool}")
 }

@@ -3,7 +3,33 @@
 use temps_core::text;
 
 use crate::proto::{EnvironmentVolumes, KeptVolume, PendingKeyPlace, Volume, VolumeBackup, VolumeTask};
-use crate::states::{TaskState, TaskType};
+use crate::states::{TaskState, TaskType, VolumeState};
+
+/// What an application loses by a restore of its volumes. The sentence has no full stop.
+pub const RESTORE_LOSS: &str = "It loses what was written since, which stays in the replaced volumes";
+
+/// Identifies a volume, such as `v3 (data of shop (production) on n1)`.
+#[must_use]
+pub fn describe(set: &EnvironmentVolumes, Volume { id, name, node, .. }: &Volume) -> String {
+    format!("v{id} ({name} of {} ({}) on {node})", set.project, set.environment)
+}
+
+/// Identifies the data of a removed container, as [`describe`] identifies a volume.
+#[must_use]
+pub fn describe_kept(KeptVolume { id, path, project, environment, node, .. }: &KeptVolume) -> String {
+    format!("v{id} ({path} of {project} ({environment}) on {node})")
+}
+
+/// Says what the application with the volumes `target` loses if it adopts other data.
+#[must_use]
+pub fn adoption_loss(target: Option<&EnvironmentVolumes>) -> &'static str {
+    let volumes = target.into_iter().flat_map(|set| &set.volumes);
+    match volumes.filter(|volume| volume.state() == Some(VolumeState::Lost)).count() {
+        0 => "What it has written to that volume so far stays only in the replaced volume.",
+        1 => "What it has written since stays only on its lost node.",
+        _ => "Its node is lost, so it starts only when you have adopted data for its other volumes too.",
+    }
+}
 
 #[must_use]
 pub fn size(volume: &Volume) -> String {

@@ -34,29 +34,7 @@ pub(super) async fn to_link(console: &mut Console, args: &LinkArgs) -> Result<Op
 }
 
 pub(super) fn describe_link(database: &Database, link: &DatabaseLink) -> String {
-    let application = wording::application(link);
-    let variable =
-        if link.variable.is_empty() { wording::engine(database).default_variable() } else { &link.variable };
-    let recorded = database
-        .links
-        .iter()
-        .find(|other| wording::application(other) == application && other.variable == variable);
-    let secrets = match recorded.map_or("", |link| &link.direct_variable) {
-        "" => format!("secret {variable}"),
-        direct => format!("secrets {variable} and {direct}"),
-    };
-    let kept = match recorded {
-        Some(recorded) if recorded.read_only && !link.read_only => " It stays read-only.".to_owned(),
-        Some(recorded) if !recorded.role.is_empty() && link.role.is_empty() => {
-            format!(" It keeps the role {}.", recorded.role)
-        }
-        _ => String::new(),
-    };
-    let pool =
-        if recorded.is_some_and(|recorded| recorded.pool && !link.pool) { " It keeps the pool." } else { "" };
-    escape(&format!(
-        "{application} gets the {secrets} with its next deployment or `temps restart`.{kept}{pool}"
-    ))
+    escape(&wording::link_result(database, link, "`temps restart`"))
 }
 
 pub(super) async fn fetch_url(
@@ -82,11 +60,10 @@ pub(super) async fn rotate(
 ) -> Result<Code, Failure> {
     versions::require(console, FORMAT_0_16, "`temps databases rotate`").await?;
     let name = &request.database;
-    let question = if request.now {
-        format!("Revoke all URLs of {name} now? Its applications fail until they have restarted.")
-    } else {
-        format!("Restart the applications of {name} with new URLs, and then revoke the old ones?")
-    };
+    let mut question = format!("{}?", wording::rotation_question(name, request.now));
+    if request.now {
+        question += &format!(" {}", wording::REVOCATION_RISK);
+    }
     confirm(console, &question, consent)?;
     console.client()?.send(&request, Api::rotate_database).await?;
     // Wait even if the request changed nothing, because an earlier rotation may still be in progress.

@@ -3,9 +3,9 @@
 use temps_core::version::FORMAT_0_18;
 use temps_wire::client::Api;
 use temps_wire::proto::{AdoptVolumeRequest, EnvironmentVolumes, ListVolumesResponse};
-use temps_wire::states::VolumeState;
+use temps_wire::wording::volumes as wording;
 
-use super::{Console, describe, fetch_with_kept, kept, parse_id, task, versions, view};
+use super::{Console, fetch_with_kept, parse_id, task, versions, view};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Owner};
@@ -65,18 +65,14 @@ pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, 
     };
     let is_target =
         |set: &&EnvironmentVolumes| !set.removed && set.project == project && set.environment == environment;
-    let volumes = list.environments.iter().find(is_target).into_iter().flat_map(|set| &set.volumes);
-    let effect = match volumes.filter(|volume| volume.state() == Some(VolumeState::Lost)).count() {
-        0 => "What it has written to that volume so far stays only in the replaced volume.",
-        1 => "What it has written since stays only on its lost node.",
-        _ => "Its node is lost, so it starts only when you have adopted data for its other volumes too.",
-    };
+    let effect = wording::adoption_loss(list.environments.iter().find(is_target));
     let target = EnvironmentVolumes {
         project: project.to_owned(),
         environment: environment.to_owned(),
         ..Default::default()
     };
-    let question = format!("Restart {} with {}? {effect}", view::subject(&target), source.description);
+    let question =
+        format!("Restart {} with {}? {effect}", view::subject(&target), escape(&source.description));
     let mode = console.settings.confirm_mode(args.consent);
     console.screen.confirm(&question, mode)?;
     let request = AdoptVolumeRequest {
@@ -92,10 +88,10 @@ pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, 
 fn find(list: &ListVolumesResponse, id: u64) -> Option<Source<'_>> {
     if let Some(kept) = list.kept.iter().find(|kept| kept.id == id) {
         let (project, environment) = (kept.project.as_str(), kept.environment.as_str());
-        return Some(Source { description: kept::describe(kept), project, environment, set: None });
+        return Some(Source { description: wording::describe_kept(kept), project, environment, set: None });
     }
     list.environments.iter().find_map(|set| {
-        let description = describe(set, set.volumes.iter().find(|volume| volume.id == id)?);
+        let description = wording::describe(set, set.volumes.iter().find(|volume| volume.id == id)?);
         Some(Source { description, project: &set.project, environment: &set.environment, set: Some(set) })
     })
 }

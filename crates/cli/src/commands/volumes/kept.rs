@@ -6,12 +6,8 @@ use temps_wire::proto::KeptVolume;
 use temps_wire::wording::volumes as wording;
 
 use crate::json;
-use crate::screen::{Table, escape};
+use crate::screen::Table;
 use crate::timeline::format_date;
-
-pub(super) fn describe(KeptVolume { id, path, project, environment, node, .. }: &KeptVolume) -> String {
-    escape(&format!("v{id} ({path} of {project} ({environment}) on {node})"))
-}
 
 /// Formats the list of volumes left by removed containers, which is printed after the volume table. Returns
 /// an empty string if there are none.
