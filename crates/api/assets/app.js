@@ -38,8 +38,15 @@ function localizeTimes(page) {
     time.textContent = isShort ? clock : `${day} ${clock}`;
     time.title = time.dateTime;
   }
+  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
   const zone = page.querySelector("[data-zone]");
-  if (zone) zone.textContent = `Time zone: ${Intl.DateTimeFormat().resolvedOptions().timeZone}`;
+  if (zone) zone.textContent = `Time zone: ${timeZone}`;
+  // A time that the user enters is in the zone of the printed ones. A refused form keeps the zone that it had.
+  for (const select of page.querySelectorAll("select[name=time_zone]")) {
+    const isChosen = !("touched" in select.form.dataset);
+    if ([...select.options].some(({ value }) => value === timeZone)) continue;
+    select.add(new Option(timeZone, timeZone, isChosen, isChosen));
+  }
 }
 
 const isInUse = (form) => "touched" in form.dataset || form.contains(document.activeElement);

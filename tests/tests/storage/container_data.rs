@@ -109,7 +109,9 @@ fn unsaved_database_and_uploads_are_reported_kept_and_adopted() -> Result {
     let chrome = dashboard::sign_in(&cluster, "ada", 0)?;
     chrome.open(&dashboard::url_at(&cluster, 0, &format!("/projects/{PROJECT}/production/volumes")))?;
     chrome.check_tables_fit()?;
-    chrome.click_and_confirm(&format!("button[aria-label='Adopt {}']", id_of("/srv/uploads")))?;
+    let button = format!("button[aria-label='Adopt {}']", id_of("/srv/uploads"));
+    chrome.click(&format!("details:has({button}) summary"))?;
+    chrome.click_and_confirm(&button)?;
     wait::until("the second adoption", TIMEOUT, || {
         json_list(&stateful::show(&cluster), "tasks")
             .iter()

@@ -139,7 +139,7 @@ fn postgres_moves_grows_and_never_promotes_a_stale_copy_by_itself() -> Result {
     chrome.click(&format!("a[href='/databases/{DATABASE}']"))?;
     chrome.await_text("main", "passed")?;
     chrome.check_tables_fit()?;
-    chrome.click_and_confirm("form[action$='/promote'] button")?;
+    chrome.click_and_confirm("form[data-form=PromoteCopy] button")?;
     await_database(&cluster.cli(), "the promotion", |database| {
         holder_of(database, "primary").is_some_and(|copy| copy["name"] == *standby.name)
     })?;

@@ -110,7 +110,7 @@ fn volumes_refuse_unsafe_tasks_and_keep_owners_and_holes() -> Result {
     let old = Data::current(&cluster)?;
     let chrome = sign_in(&cluster, "vera", 0)?;
     chrome.open(&url_at(&cluster, 0, &format!("/projects/{PROJECT}/production/volumes")))?;
-    chrome.click("form[action$='/backup'] button")?;
+    chrome.click("form[data-form=BackUpVolumes] button")?;
     wait::until("the backup", TIMEOUT, || !json_list(&show(&cluster), "backups").is_empty())?;
     chrome.await_text("main", &json_str(&show(&cluster)["backups"][0], "id"))?;
     chrome.check_tables_fit()?;
@@ -152,7 +152,8 @@ fn volumes_refuse_unsafe_tasks_and_keep_owners_and_holes() -> Result {
     chown(empty_dir(&old), Some(1_234), Some(1_234))?;
     File::create(old.uploads.join("sparse"))?.set_len(200_000_000)?;
     chrome.open(&url_at(&cluster, 0, &format!("/projects/{PROJECT}/production/volumes")))?;
-    chrome.click_and_confirm("form[action$='/move'] button")?;
+    chrome.click("details[id^=MoveVolumes] summary")?;
+    chrome.click_and_confirm("form[data-form=MoveVolumes] button")?;
     wait::until("the move", TIMEOUT, || {
         json_list(&show(&cluster), "tasks")
             .iter()

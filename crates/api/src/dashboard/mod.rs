@@ -94,8 +94,10 @@ fn actions() -> Router<ApiContext> {
     Router::new()
         // access
         // backups
-        // databases
         .merge(deployments::actions())
+        .merge(databases::actions())
+        .merge(volumes::actions())
+        .merge(jobs::actions())
         .merge(domains::actions())
 
     // nodes
@@ -113,9 +115,7 @@ fn pages() -> Router<ApiContext> {
         .route("/projects/{project}/{environment}/deployments", get(deployments::list_for_environment))
         .route("/projects/{project}/{environment}/logs", get(logs::environment_logs))
         .route("/projects/{project}/{environment}/jobs", get(jobs::list_page))
-        .route("/projects/{project}/{environment}/jobs/{job}/{action}", post(jobs::handle_action))
         .route("/projects/{project}/{environment}/volumes", get(volumes::list_page))
-        .route("/projects/{project}/{environment}/volumes/{action}", post(volumes::handle_action))
         .route(
             "/projects/{project}/{environment}/{action}",
             get(environment::tab_page).post(projects::handle_action),
@@ -138,9 +138,8 @@ fn pages() -> Router<ApiContext> {
         .route("/certificate-authority", post(cluster::rotate_ca))
         .route("/nodes/{node}", get(nodes::detail_page))
         .route("/nodes/{node}/{action}", post(nodes::handle_action))
-        .route("/databases", get(databases::list_page).post(databases::create))
+        .route("/databases", get(databases::list_page))
         .route("/databases/{database}", get(databases::database_page))
-        .route("/databases/{database}/{action}", post(databases::handle_action))
         .route("/domains", get(domains::list_page))
         .route("/projects/{project}/{environment}/domains", get(domains::environment_page))
         .route("/previews", get(lists::previews_page))

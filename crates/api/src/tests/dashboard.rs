@@ -1,11 +1,14 @@
 mod assets;
+mod databases;
 mod domains;
 pub(super) mod forms;
+mod jobs;
 mod lists;
 mod logs_page;
 mod names;
 mod nodes;
 mod previews;
+mod volumes;
 
 use bytes::Bytes;
 use http::HeaderMap;

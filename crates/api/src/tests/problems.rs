@@ -72,3 +72,11 @@ async fn every_kind_reaches_every_reader() {
 async fn every_kind_sends_its_notification() {
     for_each_kind(async |_, healthy, row| notifications::check(&healthy, row)).await;
 }
+
+/// Serves the state of three nodes that have a problem of this kind.
+pub(super) async fn cluster_with(kind: ProblemKind) -> Cluster {
+    let cluster = Cluster::start(3).await;
+    let mut world = World::healthy(&cluster).await;
+    world.cause(kind);
+    cluster.serve_state(world.state).await
+}
