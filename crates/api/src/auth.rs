@@ -12,4 +12,5 @@ pub(crate) mod second_factor;
 pub(crate) mod security_log;
 pub mod sessions;
 pub(crate) mod sign_in_limiter;
+pub(crate) mod sign_out;
 pub(crate) mod uploads;

@@ -22,6 +22,7 @@ use crate::auth::followers::Followers;
 use crate::auth::push_tokens::PushTokens;
 use crate::auth::security_log::RefusalLog;
 use crate::auth::sign_in_limiter::SignInLimiter;
+use crate::auth::sign_out::PendingSignOuts;
 use crate::auth::uploads::UploadRecords;
 use crate::backends::{
     Artifacts, BuildLogs, Commands, EngineCheck, Images, LogSource, Membership, MetricsHistory, Repositories,
@@ -31,7 +32,7 @@ use crate::refusal::{ledger_status, rejection_status};
 use crate::result::ApiResult;
 
 /// How long a best-effort read waits for the quorum before falling back to local state.
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// After this node's server starts, how long a status request waits for the node to report the state of its
 /// instances for the first time.
@@ -105,6 +106,7 @@ pub struct ApiContext {
     pub history: Arc<dyn MetricsHistory>,
     pub followers: Arc<Followers>,
     pub sign_in_limiter: Arc<SignInLimiter>,
+    pub pending_sign_outs: Arc<PendingSignOuts>,
     pub refusals: Arc<RefusalLog>,
     /// The latest report from this node's edge. Holds the default value until the first report arrives.
     pub edge: watch::Receiver<EdgeReport>,

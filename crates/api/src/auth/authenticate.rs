@@ -139,6 +139,7 @@ impl ApiContext {
             Principal::Repository(id) => state.repositories.contains_key(&id),
             Principal::User(id, session) => {
                 state.people.sessions.get(&session).is_some_and(|session| session.is_valid(now, wall_clock()))
+                    && !self.pending_sign_outs.contains(session)
                     && state.people.by_id.get(&id).is_some_and(|p| !p.disabled && p.grant == caller.grant)
             }
         }

@@ -113,6 +113,9 @@ pub async fn authenticate_session(
     let state = context.read_best_effort().await.state;
     let caller = context.session_caller(&state, secret, client_ip)?;
     let Principal::User(_, id) = caller.principal else { return None };
+    if context.pending_sign_outs.contains(id) {
+        return None;
+    }
     let used_at = state.people.sessions.get(&id)?.used_at;
     if context.ledger.now().saturating_sub(used_at) >= RENEW_INTERVAL {
         let (context, actor) = (context.clone(), caller.actor());
@@ -123,15 +126,6 @@ pub async fn authenticate_session(
         });
     }
     Some(caller)
-}
-
-/// Ends the caller's session.
-///
-/// # Errors
-/// `UNAVAILABLE` without a quorum, in which case the caller stays signed in.
-pub async fn sign_out(context: &ApiContext, caller: &Caller) -> Result<(), Status> {
-    let Principal::User(_, session) = caller.principal else { return Ok(()) };
-    context.propose_change(caller, Command::Access(Access::SignOut { session })).await.map(|_| ())
 }
 
 /// Sets a password using a one-time code, and signs the user in. The cluster's setup code creates an admin

@@ -96,7 +96,7 @@ pub(super) async fn redeem_code(State(context): State<ApiContext>, request: Requ
 }
 
 pub(super) async fn sign_out(State(context): State<ApiContext>, form: PostedForm) -> PageResult {
-    sessions::sign_out(&context, &form.session.caller).await?;
+    crate::auth::sign_out::sign_out(&context, &form.session.caller).await;
     Ok(sign_out_response())
 }
 

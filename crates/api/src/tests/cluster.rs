@@ -197,6 +197,7 @@ impl TestNode {
             uploads: Arc::default(),
             followers: Arc::default(),
             sign_in_limiter: Arc::default(),
+            pending_sign_outs: Arc::default(),
             refusals: Arc::default(),
             history: history.clone(),
             edge: edge_report.subscribe(),

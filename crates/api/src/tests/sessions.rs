@@ -11,7 +11,8 @@ use temps_wire::serve::{PeerAddress, Slots};
 use tonic::Code;
 
 use super::cluster::{Cluster, project_grant};
-use crate::auth::sessions::{SignInStep, authenticate_session, redeem_code, sign_in, sign_out};
+use crate::auth::sessions::{SignInStep, authenticate_session, redeem_code, sign_in};
+use crate::auth::sign_out::sign_out;
 use crate::context::ApiContext;
 use crate::operations::Operations;
 
@@ -80,7 +81,7 @@ async fn invited_user_sets_password_and_signs_in_on_any_node() {
     );
 
     let caller = authenticate_session(other_node_context, &first_session, client_ip()).await.unwrap();
-    sign_out(other_node_context, &caller).await.unwrap();
+    assert!(sign_out(other_node_context, &caller).await);
     assert!(authenticate_session(context(&cluster), &first_session, client_ip()).await.is_none());
     assert!(authenticate_session(context(&cluster), &second_session, client_ip()).await.is_some());
     let unknown_session = SessionSecret::random(cluster.admin_token.fingerprint());

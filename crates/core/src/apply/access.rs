@@ -38,6 +38,9 @@ impl ApplyContext<'_> {
             }
             Access::Redeem { code, name, password } => self.redeem_code(code, name.as_deref(), password),
             Access::SignIn { user, password_index, hash } => self.sign_in(*user, *password_index, hash),
+            Access::ChangePassword { user, password_index, password, hash } => {
+                self.change_password(*user, *password_index, password, hash)
+            }
             Access::SignOut { session } => match self.state.people.sessions.remove(session) {
                 Some(_) => done(),
                 None => unchanged(),
@@ -229,9 +232,7 @@ impl ApplyContext<'_> {
     }
 
     fn redeem_code(&mut self, code: &str, name: Option<&str>, password: &Redacted) -> ApplyResult {
-        if password.0.is_empty() || password.0.len() > MAX_PASSWORD_HASH_LEN {
-            return Err(invalid("invalid password hash"));
-        }
+        check_password_hash(password)?;
         let (clock, wall_time) = (self.state.clock, self.wall_time);
         let check_expiry = |code: &OneTimeCode| match code.time_left(clock, wall_time) > 0 {
             true => Ok(()),
@@ -266,6 +267,19 @@ impl ApplyContext<'_> {
             user.password_index = index;
         }
         Ok(Outcome::Done(Resource::User(id)))
+    }
+
+    fn change_password(&mut self, id: UserId, seen: Index, password: &Redacted, hash: &str) -> ApplyResult {
+        check_password_hash(password)?;
+        if self.state.people.lacks_second_factor(self.check_sign_in(id, seen, hash)?) {
+            return Err(denied_error("this account needs a second factor; sign in again"));
+        }
+        if let Some(user) = self.state.people.by_id.get_mut(&id) {
+            user.password = Some(password.clone());
+            user.password_index = self.index;
+        }
+        self.remove_sessions(id);
+        self.start_user_session(id, hash)
     }
 
     fn sign_in(&mut self, id: UserId, password_index: Index, hash: &str) -> ApplyResult {
@@ -372,6 +386,13 @@ fn check_grant(grant: &Grant) -> Result<(), Rejection> {
 fn check_hash(hash: &str) -> Result<(), Rejection> {
     if hash.is_empty() || hash.len() > MAX_HASH_LEN {
         return Err(invalid("invalid secret hash"));
+    }
+    Ok(())
+}
+
+fn check_password_hash(password: &Redacted) -> Result<(), Rejection> {
+    if password.0.is_empty() || password.0.len() > MAX_PASSWORD_HASH_LEN {
+        return Err(invalid("invalid password hash"));
     }
     Ok(())
 }

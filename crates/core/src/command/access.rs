@@ -82,6 +82,17 @@ pub enum Access {
         /// SHA-256 of the session's secret, in hex.
         hash: String,
     },
+    /// Replaces the password of a user whose credentials have been verified, and replaces all of their sessions
+    /// with a new one. Unlike a reset, it keeps the second factor.
+    ChangePassword {
+        user: UserId,
+        /// The user's `password_index` when the credentials were verified.
+        password_index: Index,
+        /// Argon2 hash of the new password, in PHC format.
+        password: Redacted,
+        /// SHA-256 of the new session's secret, in hex.
+        hash: String,
+    },
     SignOut {
         session: SessionId,
     },

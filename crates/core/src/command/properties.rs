@@ -139,6 +139,7 @@ fn row(command: &Command) -> Row<'_> {
         | Command::Notify(NotifyCommand::Attempted(_) | NotifyCommand::Expiring) => {
             (FIRST_FORMAT, Valid, ByKey, Unguarded)
         }
+        Command::Access(Access::ChangePassword { .. }) => (FORMAT_0_18, Valid, ByKey, Unguarded),
         Command::Access(Access::SecondFactor(
             SecondFactorCommand::Enrol { .. }
             | SecondFactorCommand::SignIn(_)

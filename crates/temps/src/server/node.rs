@@ -152,6 +152,7 @@ impl Node {
             history: Arc::new(HistoryAdapter::new(Arc::clone(&history))),
             followers: Arc::default(),
             sign_in_limiter: Arc::default(),
+            pending_sign_outs: Arc::default(),
             refusals: Arc::default(),
             edge: link.reports(),
             has_reported: agent.has_reported(),

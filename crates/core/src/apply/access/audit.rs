@@ -427,6 +427,7 @@ fn describe_access(state: &ClusterState, access: &Access) -> Option<AuditAction>
             let name = code_owner.map(|user| &user.name).or(name.as_ref());
             cluster_action("password set", name.cloned().unwrap_or_default())
         }
+        Access::ChangePassword { user: id, .. } => cluster_action("password change", user_name(id)),
         Access::SignIn { user: id, .. } => cluster_action("sign in", user_name(id)),
         Access::SignOut { session } => {
             let user_id = state.people.sessions.get(session).map(|session| session.user);

@@ -216,6 +216,28 @@ fn disabling_user_or_changing_password_ends_sessions() {
 }
 
 #[test]
+fn own_password_change_replaces_all_sessions_and_works_once() {
+    let mut cluster = Cluster::new();
+    let (anna, ben) =
+        (cluster.add_active_user("anna", Role::Admin), cluster.add_active_user("ben", Role::Viewer));
+    for user in [anna, anna, ben] {
+        cluster.sign_in(user);
+    }
+    let password = Redacted("$argon2id$NEW".to_owned());
+    let change = Command::Access(Access::ChangePassword {
+        user: anna,
+        password_index: cluster.state.people.by_id[&anna].password_index,
+        password: password.clone(),
+        hash: "new".to_owned(),
+    });
+    cluster.write_ok(change.clone());
+    assert_eq!(cluster.state.people.by_id[&anna].password, Some(password));
+    let sessions: Vec<_> = cluster.sessions().iter().map(|s| (s.user, s.hash == "new")).collect();
+    assert_eq!(sessions, [(ben, false), (anna, true)]);
+    assert!(cluster.write_err(change).contains("changed a moment ago"));
+}
+
+#[test]
 fn rejects_sign_in_after_concurrent_password_change() {
     let mut cluster = Cluster::new();
     let anna = cluster.add_active_user("anna", Role::Deployer);

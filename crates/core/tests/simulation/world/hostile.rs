@@ -190,7 +190,7 @@ fn random_access_command(rng: &mut StdRng) -> Access {
         hash: "cd".to_owned(),
         step: random_number(rng),
     };
-    match rng.random_range(0..12) {
+    match rng.random_range(0..13) {
         0 => Access::RevokeToken { token: TokenId(random_number(rng)) },
         1 => Access::AddUser { name: format!("p{}", random_number(rng)), grant: grant(), code: code() },
         2 => Access::UpdateUser {
@@ -214,6 +214,12 @@ fn random_access_command(rng: &mut StdRng) -> Access {
         8 => Access::SecondFactor(SecondFactorCommand::SignIn(sign_in(rng))),
         9 => Access::SecondFactor(SecondFactorCommand::WrongCode { user }),
         10 => Access::SecondFactor(SecondFactorCommand::Require { required: random_number(rng) > 3 }),
+        11 => Access::ChangePassword {
+            user,
+            password_index: random_number(rng),
+            password: Redacted("y".to_owned()),
+            hash: "cd".to_owned(),
+        },
         _ => Access::RenewSession { session: SessionId(random_number(rng)) },
     }
 }
