@@ -228,6 +228,7 @@ impl<'a> ScreenshotSession<'a> {
             ("domains", "/domains"),
             ("notifications", "/notifications"),
             ("access", "/access"),
+            ("person", "/access/anna"),
             ("account", "/account"),
             ("audit", "/audit"),
             ("not-there", "/deployments/99"),

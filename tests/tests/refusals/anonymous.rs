@@ -75,7 +75,7 @@ fn refuses_before_the_body(cluster: &Cluster) -> Result {
     for (path, length, expected) in [
         ("/api/v1/projects", LARGE_BODY, " 401 "),
         ("/git/shop.git/git-receive-pack", LARGE_BODY, " 401 "),
-        ("/access/create-token", LARGE_BODY, "location: /sign-in"),
+        ("/forms/CreateToken", LARGE_BODY, "location: /sign-in"),
         ("/temps.v1.Temps/Deploy", LARGE_BODY, "grpc-status: 16"),
         ("/temps.v1.Peer/Raft", LARGE_BODY, "grpc-status: 16"),
         ("/temps.v1.Join/Join", LARGE_BODY, "grpc-status: 3"),

@@ -40,20 +40,23 @@ fn value_after(page: &HttpResponse, marker: &str) -> String {
 fn second_factor_is_set_up_and_used_in_a_browser() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let chrome = sign_in(cluster, "anna", 0)?;
-        let submit = |field: &str, text: &str, expected: &str| {
-            chrome.fill_input(&format!("input[name={field}]"), text)?;
-            chrome.click("main button")?;
+        let submit = |form: &str, field: &str, text: &str, expected: &str| {
+            chrome.fill_input(&format!("form[data-form={form}] input[name={field}]"), text)?;
+            chrome.click(&format!("form[data-form={form}] button"))?;
             chrome.await_text("main", expected)
         };
+        let switch_button = "form[data-form=RequireSecondFactor] button";
         let switch = |expected: &str| {
             chrome.open(&url_at(cluster, 0, "/access"))?;
-            chrome.click_and_confirm("form[action='/access/second-factor'] button")?;
+            chrome.click_and_confirm(switch_button)?;
             chrome.await_text("main", expected)
         };
-        switch("would lock you out")?;
+        chrome.open(&url_at(cluster, 0, "/access"))?;
+        chrome.click(switch_button)?;
+        chrome.await_text("main", "would lock you out")?;
         chrome.open(&url_at(cluster, 0, "/account"))?;
-        submit("password", "not my password", "password is wrong")?;
-        submit("password", PASSWORD, "Scan this QR code")?;
+        submit("SetUpSecondFactor", "password", "not my password", "password is wrong")?;
+        submit("SetUpSecondFactor", "password", PASSWORD, "Scan this QR code")?;
         let picture = cluster.root().join("qr.png");
         std::fs::write(&picture, chrome.screenshot(Viewport { width: 1_280, dark: true })?)?;
         let url = output("zbarimg", &["--quiet", "--raw", "--nodbus", &picture.to_string_lossy()])?;
@@ -62,10 +65,10 @@ fn second_factor_is_set_up_and_used_in_a_browser() -> Result {
             url.starts_with("otpauth://totp/Temps") && url.contains(&format!(":anna?secret={key}")),
             "{url}"
         );
-        submit("code", &code(&key, 600)?, "code is wrong")?;
-        submit("code", &code(&key, 0)?, "Replace the app")?;
-        chrome.fill_input("input[name=password]", PASSWORD)?;
-        submit("code", &code(&key, 600)?, "code is wrong")?;
+        submit("AnswerChallenge", "code", &code(&key, 600)?, "code is wrong")?;
+        submit("AnswerChallenge", "code", &code(&key, 0)?, "Replace the app")?;
+        chrome.fill_input("form[data-form=SetUpSecondFactor] input[name=password]", PASSWORD)?;
+        submit("SetUpSecondFactor", "code", &code(&key, 600)?, "code is wrong")?;
         switch("A second factor is required")?;
         chrome.check_tables_fit()?;
 
@@ -74,8 +77,8 @@ fn second_factor_is_set_up_and_used_in_a_browser() -> Result {
         chrome.await_text("main", "I have a one-time code")?;
         chrome.open(&url_at(cluster, 1, "/account"))?;
         chrome.fill_input("input[name=name]", "anna")?;
-        submit("password", PASSWORD, "Six-digit code")?;
-        submit("code", &code(&key, 30)?, "Replace the app")?;
+        submit("SignIn", "password", PASSWORD, "Six-digit code")?;
+        submit("AnswerChallenge", "code", &code(&key, 30)?, "Replace the app")?;
         switch("A second factor is optional")
     })
 }

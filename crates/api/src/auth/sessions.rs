@@ -21,7 +21,7 @@ use crate::result::ApiResult;
 pub use super::sign_in_limiter::SignInLimiter;
 
 /// Password length limits: the minimum in characters, the maximum in bytes.
-const MIN_PASSWORD_CHARS: usize = 12;
+pub(crate) const MIN_PASSWORD_CHARS: usize = 12;
 const MAX_PASSWORD_BYTES: usize = 256;
 /// Minimum interval between session renewals. Each renewal writes an entry to the replicated log.
 const RENEW_INTERVAL: Millis = temps_core::model::SESSION_IDLE_TIMEOUT / 12;
@@ -172,6 +172,22 @@ pub(crate) async fn redeem_code(
     create_session(context, user, client_ip).await
 }
 
+/// Replaces the password of a user whose credentials have just been verified. Ends all of their sessions, because
+/// the current one may be stolen too, and returns a new one. `password` must have passed [`check_password`].
+pub(crate) async fn change_password(
+    context: &ApiContext,
+    user: &User,
+    password: &str,
+    client_ip: Option<IpAddr>,
+) -> ApiResult<SessionSecret> {
+    let password = context.sign_in_limiter.hash(password).await?;
+    let secret = SessionSecret::random(context.newest_ca()?);
+    let (password_index, hash) = (user.password_index, secret.hash());
+    let access = Access::ChangePassword { user: user.id, password_index, password, hash };
+    propose_access_change(context, &user.name, client_ip, access).await?;
+    Ok(secret)
+}
+
 fn parse_code(context: &ApiContext, code: &str) -> ApiResult<CodeSecret> {
     let code: CodeSecret = code.parse().map_err(|e: TokenError| Status::invalid_argument(e.to_string()))?;
     if context.is_cluster_ca(code.fingerprint()) {
@@ -197,7 +213,7 @@ fn code_owner<'a>(state: &'a ClusterState, hash: &str, now: Millis) -> ApiResult
 
 /// Checks a password's length and its similarity to the user name. Following NIST SP 800-63B, there are no
 /// composition rules, because such rules do not make passwords harder to guess.
-fn check_password(name: &str, password: &str) -> ApiResult<()> {
+pub(crate) fn check_password(name: &str, password: &str) -> ApiResult<()> {
     if password.chars().count() < MIN_PASSWORD_CHARS || password.len() > MAX_PASSWORD_BYTES {
         return Err(Status::invalid_argument(format!(
             "a password must have at least {MIN_PASSWORD_CHARS} characters and at most {MAX_PASSWORD_BYTES} bytes"

@@ -1,8 +1,6 @@
 //! Pages that consist of a list and a few forms: domains, notifications, previews, access control and the
 //! audit log.
 
-mod access;
-mod audit;
 mod notifications;
 mod previews;
 
@@ -14,8 +12,6 @@ use super::error_page::PageError;
 use super::form::FormFields;
 use super::layout::Layout;
 
-pub(super) use access::{access_page, update_access};
-pub(super) use audit::audit_page;
 pub(super) use notifications::{notifications_page, update_notifications};
 pub(super) use previews::{previews_page, update_previews};
 

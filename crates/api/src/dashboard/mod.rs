@@ -5,7 +5,7 @@
 //! untrusted sources is never treated as markup: templates escape it, and the content security policy allows
 //! only the dashboard's own scripts and styles.
 
-mod auth;
+mod access;
 mod availability;
 mod canvas;
 mod choices;
@@ -36,7 +36,6 @@ mod problems;
 mod projects;
 mod release;
 mod rollout;
-mod second_factor;
 pub(crate) mod session;
 mod sparkline;
 mod tabs;
@@ -92,7 +91,7 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
 /// The forms of signed-in users.
 fn actions() -> Router<ApiContext> {
     Router::new()
-        // access
+        .merge(access::actions())
         // backups
         .merge(deployments::actions())
         .merge(databases::actions())
@@ -146,14 +145,7 @@ fn pages() -> Router<ApiContext> {
         .route("/previews/{action}", post(lists::update_previews))
         .route("/notifications", get(lists::notifications_page))
         .route("/notifications/{action}", post(lists::update_notifications))
-        .route("/access", get(lists::access_page))
-        .route("/access/{action}", post(lists::update_access))
-        .route("/audit", get(lists::audit_page))
-        .route("/sign-in", get(auth::sign_in_form).post(auth::sign_in))
-        .route("/second-factor", get(auth::sign_in_form).post(second_factor::answer_challenge))
-        .route("/account", get(second_factor::account_page).post(second_factor::begin_enrolment))
-        .route("/sign-out", post(auth::sign_out))
-        .route("/code", get(auth::code_form).post(auth::redeem_code))
+        .merge(access::pages())
         .route(LIVE_PATH, get(live::stream_changes))
         .route("/health", get(|| async { "ok\n" }))
         .route(forms::SECRET_PATH, get(forms::secret_page))

@@ -39,6 +39,14 @@ pub(super) struct Session {
     pub(super) log_index: u64,
 }
 
+impl Session {
+    /// Returns the session as the next request has it, after its secret has been replaced.
+    pub(super) fn with_secret(&self, secret: &SessionSecret) -> Self {
+        let forms = FormContext { csrf_token: derive_csrf_token(secret), ..self.forms.clone() };
+        Self { forms, ..self.clone() }
+    }
+}
+
 impl FromRequestParts<ApiContext> for Session {
     type Rejection = Response;
 
@@ -152,11 +160,11 @@ pub(super) fn sign_in_response(secret: &SessionSecret, next: &str) -> Response {
     redirect_with_cookie(&cookie, next)
 }
 
-/// Clears the session cookie and redirects to the sign-in page.
-pub(super) fn sign_out_response() -> Response {
+/// Clears the session cookie and redirects to `next`.
+pub(super) fn sign_out_response(next: &str) -> Response {
     redirect_with_cookie(
         &format!("{SESSION_COOKIE}=; Path=/; Secure; HttpOnly; SameSite=Lax; Max-Age=0"),
-        "/sign-in",
+        next,
     )
 }
 

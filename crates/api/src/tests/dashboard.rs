@@ -1,3 +1,5 @@
+mod access;
+mod account;
 mod assets;
 mod databases;
 mod domains;
@@ -147,6 +149,7 @@ async fn every_page_renders_with_strict_csp() {
         "/domains",
         "/notifications",
         "/access",
+        "/access/anna",
         "/audit",
     ] {
         let page = browser.get(path).await;
@@ -198,10 +201,6 @@ async fn forms_require_csrf_token_and_same_origin() {
         response.text
     );
     assert_eq!(current_phase(), Phase::Cancelled);
-
-    let sign_out_response = browser.post("/sign-out", &csrf_fields(&token), &[]).await;
-    assert_eq!(header(&sign_out_response.headers, "location"), "/sign-in");
-    assert_eq!(browser.get("/").await.status, 303, "signing out must also end the session on the server");
 }
 
 #[tokio::test]
@@ -234,16 +233,9 @@ async fn pages_respect_user_permissions() {
         cluster::send_deploy(&cluster.client(), request).await.unwrap();
     }
     let admin_browser = Browser::sign_in(&cluster).await;
-    let fields = [
-        ("word", admin_browser.csrf_token("/access").await),
-        ("name", "bob".to_owned()),
-        ("role", "viewer".to_owned()),
-        ("projects", "shop".to_owned()),
-    ];
-    let secret_page = admin_browser.post("/access/add-person", &fields, &[]).await.text;
-    let offset = secret_page.find("<pre class=\"secret\">").expect("the page should show the code") + 20;
-    let bob_browser =
-        Browser::with_code(&cluster, secret_page[offset..].split('<').next().unwrap(), "").await;
+    let fields = [("name", "bob"), ("role", "projects"), ("projects.shop", "viewer")];
+    let code = admin_browser.submit("/access", "AddPerson", &fields).await.secret();
+    let bob_browser = Browser::with_code(&cluster, &code, "").await;
     let page = bob_browser.get("/").await.text;
     assert!(page.contains("/projects/shop/production") && !page.contains("mail"), "{page}");
     for path in ["/nodes/1", "/access", "/audit", "/notifications"] {

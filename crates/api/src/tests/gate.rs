@@ -33,7 +33,7 @@ async fn form_is_not_sent_to_sign_in_while_its_session_cannot_be_looked_up() {
         format!("__Host-temps={}", SessionSecret::random(cluster.admin_token.fingerprint()).reveal());
     let headers = [("cookie", cookie.as_str())];
     let request =
-        || TestRequest { token: None, method: "POST", path: "/sign-out", body: None, headers: &headers };
+        || TestRequest { token: None, method: "POST", path: "/forms/SignOut", body: None, headers: &headers };
     assert_eq!(send(&cluster, request()).await.status, 303);
     cluster.nodes[0].ledger.lose_quorum();
     assert_eq!(send(&cluster, request()).await.status, 503);

@@ -54,6 +54,11 @@ impl NodeLedger {
         self.leadership.send_replace(Leadership { term: 1, leader: None });
     }
 
+    pub(super) fn regain_quorum(&self) {
+        self.has_lost_quorum.store(false, Ordering::SeqCst);
+        self.leadership.send_replace(*self.log.leadership().borrow());
+    }
+
     /// Simulates a leader that has not yet noticed the loss of its quorum, so read barriers hang.
     pub(super) fn isolate(&self) {
         self.is_isolated.store(true, Ordering::SeqCst);

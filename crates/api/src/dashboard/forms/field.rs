@@ -28,6 +28,7 @@ pub(super) struct Control {
     pub(super) group: Option<Group>,
     pub(super) is_required: bool,
     pub(super) is_secret: bool,
+    pub(super) is_numeric: bool,
     pub(super) autocomplete: Option<&'static str>,
     /// Parts of the API's messages that concern this control, including the CLI's flag for it.
     pub(super) subjects: &'static [&'static str],
@@ -137,6 +138,11 @@ impl<T> Field<T> {
     /// Shows an example, or the default, while the field is empty.
     pub(in crate::dashboard) fn example(self, example: impl AsRef<str>) -> Self {
         self.with(|control| example.as_ref().clone_into(&mut control.example))
+    }
+
+    /// Makes a phone show its keyboard for digits.
+    pub(in crate::dashboard) fn numeric(self) -> Self {
+        self.with(|control| control.is_numeric = true)
     }
 
     /// Lets the browser fill the field in, for example with `username` or `current-password`.

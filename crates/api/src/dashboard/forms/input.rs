@@ -45,7 +45,7 @@ impl Input {
     }
 
     /// Returns the value of a field, or an empty string if it is missing.
-    pub(super) fn get(&self, name: &str) -> &str {
+    pub(in crate::dashboard) fn get(&self, name: &str) -> &str {
         self.all(name).first().map_or("", String::as_str)
     }
 

@@ -85,10 +85,7 @@ impl Done {
         match self {
             Self::Page(response) => Ok(response),
             Self::Notice { text, path } => {
-                let text = &text[..text.floor_char_boundary(MAX_NOTICE_BYTES)];
-                let (path, notice) = (path.as_ref().unwrap_or(page), seal(session, NOTICE_PARAMETER, &text)?);
-                let separator = if path.contains('?') { '&' } else { '?' };
-                Ok(Redirect::to(&format!("{path}{separator}{NOTICE_PARAMETER}={notice}")).into_response())
+                Ok(Redirect::to(&Notice::url(session, path.as_ref().unwrap_or(page), &text)?).into_response())
             }
             Self::Secret { title, secret } => {
                 let sealed =
@@ -100,6 +97,13 @@ impl Done {
 }
 
 impl Notice {
+    /// Returns the URL at which the page at `path` shows `text` to this session.
+    pub(in crate::dashboard) fn url(session: &Session, path: &str, text: &str) -> Result<String, Status> {
+        let notice = seal(session, NOTICE_PARAMETER, &&text[..text.floor_char_boundary(MAX_NOTICE_BYTES)])?;
+        let separator = if path.contains('?') { '&' } else { '?' };
+        Ok(format!("{path}{separator}{NOTICE_PARAMETER}={notice}"))
+    }
+
     /// Returns the path and query of a page without its notice, and the sealed notice.
     pub(in crate::dashboard) fn split_from(uri: &Uri) -> (String, &str) {
         let target = uri.path_and_query().map_or("/", |target| target.as_str());

@@ -129,7 +129,7 @@ impl FormView {
         self.id = format!("{}-{}", self.name, hex::encode(&identity[..6]));
         // A form that is only a button has no place for a message, so the page shows that at its top.
         let refused = context.refused.as_ref().filter(|_| !self.controls.is_empty());
-        if let Some(refused) = refused.filter(|refused| refused.form_id() == self.id) {
+        if let Some(refused) = refused.filter(|refused| self.is_alone() || refused.form_id() == self.id) {
             self.errors = refused.restore(&mut self.controls);
         }
         for control in &self.controls {
@@ -145,6 +145,17 @@ impl FormView {
         ];
         self.hidden.extend(own_fields.map(|(name, value)| (name.to_owned(), value.clone())));
         self
+    }
+
+    /// Whether this is the only form of its page, as each form without a session is.
+    fn is_alone(&self) -> bool {
+        self.button.path.is_some()
+    }
+
+    fn starts_with_focus(&self, control: &Control) -> bool {
+        self.is_alone()
+            && self.errors.is_empty()
+            && self.controls.first().is_some_and(|first| first.name == control.name)
     }
 
     fn path(&self) -> String {

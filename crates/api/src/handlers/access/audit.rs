@@ -9,8 +9,8 @@ use crate::limits;
 use crate::result::ApiResult;
 
 /// Default and maximum number of entries per response.
-const DEFAULT_LIMIT: u32 = 50;
-const MAX_LIMIT: u32 = 1_000;
+pub(crate) const DEFAULT_LIMIT: u32 = 50;
+pub(crate) const MAX_LIMIT: u32 = 1_000;
 
 pub(crate) async fn list_audit(
     context: &ApiContext,

@@ -73,7 +73,7 @@ fn token_views(state: &ClusterState, now: Millis) -> Vec<proto::Token> {
 
 /// Builds the response to the removal of a user. It lists the unexpired tokens that `person` created, and
 /// separately those whose creator is unknown.
-pub(crate) fn tokens_left_by(person: &str, tokens: &[proto::Token]) -> RemovePersonResponse {
+fn tokens_left_by(person: &str, tokens: &[proto::Token]) -> RemovePersonResponse {
     let (tokens_without_creator, tokens) = tokens
         .iter()
         .filter(|token| token.expires_in_ms != Some(0))

@@ -46,7 +46,7 @@ impl Browser<'_> {
         if response.status == 303 {
             let location = header(&response.headers, "location").to_owned();
             let new_cookie = header(&response.headers, "set-cookie").split(';').next().unwrap();
-            let browser = Browser { cluster: self.cluster, cookie: format!("{}; {new_cookie}", self.cookie) };
+            let browser = Browser { cluster: self.cluster, cookie: format!("{new_cookie}; {}", self.cookie) };
             response = browser.get(&location).await;
             path = location.split('?').next().unwrap().to_owned();
         }

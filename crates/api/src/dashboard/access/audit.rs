@@ -1,29 +1,30 @@
 //! The audit log page.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use serde::Deserialize;
 use temps_core::access::parse_duration;
 use temps_ledger::wall_clock;
 use temps_wire::proto::{AuditEntry, ListAuditRequest};
 use tonic::Status;
 
-use super::super::{PageResult, render};
-use crate::context::ApiContext;
-use crate::dashboard::format;
 use crate::dashboard::layout::Layout;
 use crate::dashboard::session::Session;
+use crate::dashboard::{PageResult, format, render};
+use crate::handlers::access::audit::{DEFAULT_LIMIT, MAX_LIMIT};
 use crate::operations::Operations;
 
-const AUDIT_PATH: &str = "/audit";
-/// Default and maximum number of entries shown.
-const DEFAULT_LIMIT: u32 = 50;
-const MAX_LIMIT: u32 = 1_000;
+pub(super) const AUDIT_PATH: &str = "/audit";
+/// The limits that the page offers besides the default.
+const LIMITS: [&str; 2] = ["200", "1000"];
+const TIME_RANGES: [&str; 5] = ["1h", "12h", "24h", "7d", "30d"];
 
 /// Filters for the audit log. The form submits an empty string for an unset filter.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(in crate::dashboard) struct AuditQuery {
+pub(super) struct AuditQuery {
     project: String,
     by: String,
     /// Maximum age of the entries, such as `12h` or `7d`.
@@ -90,6 +91,11 @@ impl AuditQuery {
 struct AuditPage {
     layout: Layout,
     query: AuditQuery,
+    /// The options of the filters. The API matches whole names, so the page offers those that the log contains.
+    projects: Vec<String>,
+    actors: Vec<String>,
+    time_ranges: Vec<String>,
+    limits: Vec<String>,
     /// The entries to show, newest first.
     entries: Vec<AuditEntry>,
     /// URL of the next page of older entries, or empty if there are none.
@@ -100,20 +106,44 @@ struct AuditPage {
 
 /// Renders the audit log page. Requires a quorum, because the user's permissions may have changed on other
 /// nodes.
-pub(in crate::dashboard) async fn audit_page(
-    State(context): State<ApiContext>,
-    session: Session,
-    Query(query): Query<AuditQuery>,
-) -> PageResult {
+pub(super) async fn audit_page(session: Session, Query(query): Query<AuditQuery>) -> PageResult {
     let request = query.to_request()?;
     let limit = request.limit as usize;
-    let response = Operations::list_audit(&context, session.caller.clone(), request).await?;
+    let response = Operations::list_audit(&session.context, session.caller.clone(), request).await?;
     let mut entries = response.entries;
     entries.reverse();
     let older_url = match entries.last() {
         Some(oldest) if entries.len() >= limit => query.older_entries_url(oldest.index)?,
         Some(_) | None => String::new(),
     };
-    let layout = Layout::new(&session, AUDIT_PATH).await;
-    render(&AuditPage { layout, query, entries, older_url, pruned_count: response.forgotten })
+    // The operation above has checked that the user may read the whole log.
+    let state = session.context.ledger.state();
+    let older = state.audit.older.values().map(|older| &*older.entry);
+    let retained = older.chain(state.audit.entries.values().map(|entry| &**entry));
+    let (projects, actors): (BTreeSet<_>, BTreeSet<_>) =
+        retained.map(|entry| (entry.project.as_deref().unwrap_or_default(), entry.actor.as_str())).unzip();
+    let (projects, actors) = (options(projects, &query.project), options(actors, &query.by));
+    let (time_ranges, limits) = (options(TIME_RANGES, &query.since), options(LIMITS, &query.limit));
+    let (layout, pruned_count) = (Layout::new(&session, AUDIT_PATH).await, response.forgotten);
+    render(&AuditPage {
+        layout,
+        query,
+        projects,
+        actors,
+        time_ranges,
+        limits,
+        entries,
+        older_url,
+        pruned_count,
+    })
+}
+
+/// Returns the options of a filter. They include its current value, which a link may have set to anything.
+fn options<'a>(values: impl IntoIterator<Item = &'a str>, current: &str) -> Vec<String> {
+    let mut options: Vec<_> = values.into_iter().map(str::to_owned).collect();
+    if !options.iter().any(|option| option == current) {
+        options.push(current.to_owned());
+    }
+    options.retain(|option| !option.is_empty());
+    options
 }
