@@ -111,7 +111,7 @@ fn format_next_steps(failure: &Failure) -> String {
     let retry = failure
         .retry
         .iter()
-        .map(|command| format!("after `temps env set`, try again without a build: {command}"));
+        .map(|command| format!("after `temps env set`, try again without a build: `{command}`"));
     for (index, step) in failure.next.iter().cloned().chain(retry).enumerate() {
         lines.push(format!("  {:<9} {}", if index == 0 { "Next" } else { "" }, escape(&step)));
     }

@@ -78,7 +78,7 @@ fn shows_failed_check(cluster: &mut Cluster) -> Result {
             "the failed instance printed nothing",
             "Next      temps logs --deployment 1\n",
             "temps run -p silent -e production --deployment 1 -- COMMAND\n",
-            "after `temps env set`, try again without a build: temps restart -p silent -e production",
+            "after `temps env set`, try again without a build: `temps restart -p silent -e production`",
         ],
     )?;
     check_who_sees_the_response(cluster)?;

@@ -305,7 +305,7 @@ Deployment #42 of my-app (production) failed; there was no release to roll back 
   Next      temps logs --deployment 42
             temps run -p my-app -e production --deployment 42 -- COMMAND
             temps deployments timeline 42
-            after `temps env set`, try again without a build: temps restart -p my-app -e production"
+            after `temps env set`, try again without a build: `temps restart -p my-app -e production`"
     );
 }
 
@@ -341,8 +341,13 @@ fn named_context_is_added_to_suggestions_but_not_to_application_text() {
     let mut screen = Screen::new(input, sink(), sink(), OutputOptions::default());
     screen.named_context = Some("lab".to_owned());
 
-    let text = super::render_for(&screen, &detail, Failure::from_detail(&detail).as_ref());
+    let mut failure = Failure::from_detail(&detail).unwrap();
+    let text = super::render_for(&screen, &detail, Some(&failure));
     assert_eq!(text.matches(quoted).count(), 2, "{text}");
     assert!(text.contains("  temps --context lab logs --deployment 42\n"), "{text}");
     assert_eq!(text.replace("--context lab ", ""), render(&detail));
+
+    failure.retry = Some("temps restart".to_owned());
+    let text = super::render_for(&screen, &detail, Some(&failure));
+    assert!(text.ends_with("without a build: `temps --context lab restart`"), "{text}");
 }
