@@ -166,7 +166,6 @@ fn examine(
     }
     let mut file = document.parse().map_err(ProjectError::new)?;
     file.build.builder = builder;
-    file.apply_overload_defaults();
     let plan = match builder {
         None | Some(Builder::Detected(_)) => build_plan::plan_detected(tree, &file)?,
         Some(_) => build_plan::choose(

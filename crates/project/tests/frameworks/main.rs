@@ -49,8 +49,7 @@ fn generate_dockerfile(files: Files<'_>) -> String {
 
 fn try_generate(root: &Path) -> Result<String, ProjectError> {
     let directory = Directory::local(root);
-    let mut file = file::load(&directory, "production").unwrap();
-    file.apply_overload_defaults();
+    let file = file::load(&directory, "production").unwrap();
     let input = ProjectInput { directory: &directory, file: &file, missing_file: None };
     match choose(input, AvailableRuntimes::Containers)? {
         BuildPlan::Image { generated: Some(detected), .. } => Ok(detected.dockerfile),
