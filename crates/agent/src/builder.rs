@@ -28,7 +28,7 @@ use temps_core::model::{Artifact, BuildOptions, DeploymentId, Millis, NodeId, Re
 use temps_core::nodes::assignment::BuildTask;
 use temps_core::text;
 
-pub(crate) use buildkit::fetch_base_layers;
+pub(crate) use buildkit::{Triggers, fetch_base_layers, read_triggers};
 pub use log::BuildLogs;
 pub use nextjs::ClusterKeys;
 
@@ -51,6 +51,8 @@ const LAYER_REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// version on, a build that gets no session fails instead of falling back to the legacy builder. That builder
 /// shares its cache between projects, so the fallback would silently turn off the isolation of builds.
 const DEPRECATES_SESSIONS: u32 = 29;
+/// The node's architecture, as images name it.
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 const OUTDATED_BASE_WARNING: &str = "warning: cannot pull a base image; this node's copy may be outdated";
 
 #[derive(Debug)]
@@ -208,11 +210,15 @@ impl DockerBuilder {
             .map_err(|error| BuildFailure::Transient(format!("the build cannot be recorded: {error}")))?;
         let labels = self.labels(task);
         let dockerfile_text = dockerfile::read(task, &path, dockerfile).await;
-        if let Err(reason) = dockerfile::check_preview(task, dockerfile, &dockerfile_text, source_options) {
-            // A damaged context is not the Dockerfile's fault.
-            self.open_context(&path, &context.digest, DockerfileEdit::default()).await?;
-            return Err(BuildFailure::Failed(reason));
-        }
+        let dockerfile_text =
+            match dockerfile::check_preview(task, dockerfile, dockerfile_text, source_options) {
+                Ok(text) => text,
+                Err(reason) => {
+                    // A damaged context is not the Dockerfile's fault.
+                    self.open_context(&path, &context.digest, DockerfileEdit::default()).await?;
+                    return Err(BuildFailure::Failed(reason));
+                }
+            };
         let options = self.keys.options(task, source_options, &context.digest, &dockerfile_text);
         let request = BuildRequest {
             dockerfile,
@@ -257,6 +263,8 @@ impl DockerBuilder {
         log: &mut BuildLog,
     ) -> Result<String, BuildFailure> {
         let mut edit = DockerfileEdit { path: request.dockerfile.to_owned(), ..DockerfileEdit::default() };
+        let _base_guard =
+            if task.is_preview { Some(self.images.protect_pulled_images().await) } else { None };
         if task.is_preview {
             edit.replacement = Some(self.pin_base_images(&request, dockerfile_text, log).await?);
             // A pull could replace a checked image that has no digest.

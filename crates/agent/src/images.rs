@@ -93,6 +93,8 @@ pub struct ImageManager {
     /// Read-locked while an image is being built or imported and has no tag yet. Write-locked while untagged
     /// images are removed.
     untagged_lock: tokio::sync::RwLock<()>,
+    /// Read-locked while a preview is being built. Write-locked while pulled images are removed.
+    pulled_lock: tokio::sync::RwLock<()>,
 }
 
 impl std::fmt::Debug for ImageManager {
@@ -134,6 +136,7 @@ impl ImageManager {
             is_repaired: tokio::sync::watch::Sender::new(false),
             import_lock: tokio::sync::Mutex::default(),
             untagged_lock: tokio::sync::RwLock::default(),
+            pulled_lock: tokio::sync::RwLock::default(),
         })
     }
 

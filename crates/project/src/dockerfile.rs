@@ -2,6 +2,8 @@
 
 pub mod base_images;
 pub mod engine_requests;
+pub mod local_sources;
+mod readings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -61,6 +63,14 @@ struct Instruction {
     text: String,
     /// The indexes of its lines in the Dockerfile.
     lines: Range<usize>,
+}
+
+impl Instruction {
+    /// Puts `text` in place of the instruction. The other lines keep their numbers.
+    fn replace_in(&self, lines: &mut [String], text: &str) {
+        lines[self.lines.clone()].fill("\n".to_owned());
+        lines[self.lines.start] = format!("{text}\n");
+    }
 }
 
 /// Returns the text of a Dockerfile, which is empty if the file cannot be read.
@@ -173,25 +183,12 @@ fn instructions(text: &str) -> Vec<Instruction> {
     join_lines(text, |line| line.strip_suffix(escape))
 }
 
-/// Returns the instructions in each way that an engine may read them. Whether it honours `# escape=` depends on the
-/// lines before that, on the frontend's version, and on whether a retry has blanked `# syntax=`. Only old frontends
-/// continue a line that ends in two escape characters.
-fn readings(text: &str) -> impl Iterator<Item = Vec<Instruction>> {
-    let backtick = directives(text, "escape").any(|value| value == "`").then_some('`');
-    backtick.into_iter().chain(['\\']).flat_map(move |escape| {
-        [
-            join_lines(text, |line| line.strip_suffix(escape)),
-            join_lines(text, |line| line.strip_suffix(escape).filter(|start| !start.ends_with(escape))),
-        ]
-    })
-}
-
 /// `continued` returns a line without its escape character, if the instruction continues on the next line.
 fn join_lines(text: &str, continued: impl Fn(&str) -> Option<&str>) -> Vec<Instruction> {
     let (mut instructions, mut pending) = (Vec::new(), None);
-    let is_code = |(_, line): &(usize, &str)| !line.is_empty() && !line.trim_start().starts_with('#');
-    for (index, line) in lines(text).map(str::trim_end).enumerate().filter(is_code) {
-        let start = continued(line);
+    let is_code = |(_, line): &(usize, &str)| line.trim_start().starts_with(|first| first != '#');
+    for (index, line) in lines(text).enumerate().filter(is_code) {
+        let start = continued(line.trim_end_matches([' ', '\t']));
         let instruction = pending.get_or_insert(Instruction { text: String::new(), lines: index..index });
         instruction.text.push_str(start.unwrap_or(line));
         instruction.lines.end = index + 1;
@@ -220,7 +217,8 @@ fn directives<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = &'a str>
 }
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().map(|line| line.trim_start_matches('\u{feff}'))
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    text.lines().map(|line| line.trim_end_matches('\r'))
 }
 
 /// Returns the absolute form of `path`, without `.`, `..` or a trailing slash. Returns `""` for `/`.

@@ -7,7 +7,7 @@ use temps_project::dockerfile::engine_requests::{EngineRequest, check_trigger};
 
 use super::buildkit::BuildRequest;
 use super::log::BuildLog;
-use super::{BuildFailure, DockerBuilder, OUTDATED_BASE_WARNING};
+use super::{ARCHITECTURE, BuildFailure, DockerBuilder, OUTDATED_BASE_WARNING};
 use crate::images::{BaseImage, FindError};
 
 impl DockerBuilder {
@@ -18,14 +18,13 @@ impl DockerBuilder {
         text: &str,
         log: &mut BuildLog,
     ) -> Result<String, BuildFailure> {
-        let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
         let refusal = |request: EngineRequest| BuildFailure::Failed(request.to_string());
         let mut names = BTreeSet::new();
         let collect = |name: &str| {
             names.insert(name.to_owned());
             name.to_owned()
         };
-        base_images::replace(text, request.options, architecture, collect).map_err(refusal)?;
+        base_images::replace(text, request.options, ARCHITECTURE, collect).map_err(refusal)?;
         let mut pinned_names = BTreeMap::new();
         for name in names {
             let image = self.get_base_image(request, &name, log).await?;
@@ -36,7 +35,7 @@ impl DockerBuilder {
             pinned_names.insert(name, image.pinned_name);
         }
         let pin = |name: &str| pinned_names.get(name).expect("both passes find the same names").clone();
-        base_images::replace(text, request.options, architecture, pin).map_err(refusal)
+        base_images::replace(text, request.options, ARCHITECTURE, pin).map_err(refusal)
     }
 
     async fn get_base_image(

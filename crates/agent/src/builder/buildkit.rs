@@ -4,8 +4,10 @@
 
 mod base_layers;
 mod context_server;
+mod grpc;
 mod progress;
 mod session;
+mod triggers;
 
 use std::collections::HashMap;
 use std::io;
@@ -32,6 +34,7 @@ use context_server::{ChunkStream, ContextServer};
 
 pub(crate) use self::base_layers::fetch_base_layers;
 pub(super) use self::session::{Session, SessionCredentials};
+pub(crate) use self::triggers::{Triggers, read_triggers};
 
 /// Maximum length of one line of the engine's response. A line can carry a chunk of a build step's output.
 const MAX_LINE_BYTES: usize = 16 << 20;

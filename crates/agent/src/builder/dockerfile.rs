@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use temps_core::model::BuildOptions;
 use temps_core::nodes::assignment::BuildTask;
-use temps_project::dockerfile::engine_requests;
+use temps_project::dockerfile::{engine_requests, local_sources};
 
 use crate::compression::decompress;
 
@@ -29,15 +29,16 @@ pub(super) async fn read(task: &BuildTask, context: &Path, name: &str) -> String
     result.await.ok().flatten().unwrap_or_default()
 }
 
-/// Refuses a preview whose Dockerfile would pass the firewall for containers, or could not be read in full.
+/// Refuses a preview whose Dockerfile would pass the firewall for containers, or could not be read in full. Returns
+/// the text that has passed the check.
 pub(super) fn check_preview(
     task: &BuildTask,
     name: &str,
-    text: &str,
+    text: String,
     options: &BuildOptions,
-) -> Result<(), String> {
+) -> Result<String, String> {
     if !task.is_preview {
-        return Ok(());
+        return Ok(text);
     }
     if text.is_empty() || text.len() >= MAX_BYTES {
         return Err(format!(
@@ -45,7 +46,9 @@ pub(super) fn check_preview(
              not reached through a link, in an archive that has each path only once"
         ));
     }
-    engine_requests::check(text, &options.args).map_err(|request| request.to_string())
+    let text = local_sources::mark(&text, &options.args);
+    engine_requests::check(&text, &options.args).map_err(|request| request.to_string())?;
+    Ok(text)
 }
 
 /// A file in a context, and how it was reached.

@@ -6,7 +6,9 @@ use tokio::time::timeout;
 use super::find::{FindError, ImageReference, Lookup, parse_reference};
 use super::tags::short_name;
 use super::watchdog::short_timeout_client;
-use super::{ImageManager, STALL_TIMEOUT, classify_error};
+use super::{ImageManager, STALL_TIMEOUT, classify_error, with_watchdog};
+use crate::builder::{Triggers, read_triggers};
+use crate::runtime::docker::EngineError;
 
 #[derive(Debug)]
 pub(crate) struct BaseImage {
@@ -39,13 +41,8 @@ impl ImageManager {
         let exact_name = digest.as_ref().map_or(name.clone(), |digest| format!("{repository}@{digest}"));
         let lookup = if self.inspect(&exact_name).await?.is_some() { Lookup::Local } else { Lookup::Refresh };
         let found = self.find_with(&exact_name, lookup).await?;
-        // The engine does not show the configuration of an image that lacks layers.
-        let image = self.inspect(&found.id).await?.filter(|image| image.root_fs.is_some());
-        let image = image.ok_or_else(|| {
-            FindError::NotFound(
-                found.warning.unwrap_or_else(|| "the engine has only a part of it".to_owned()),
-            )
-        })?;
+        let image = self.inspect(&found.id).await?;
+        let image = image.ok_or_else(|| FindError::NotFound("it disappeared from the engine".to_owned()))?;
         let digest = match digest {
             Some(digest) => Some(digest),
             None if self.uses_containerd().await => Some(found.id),
@@ -53,8 +50,25 @@ impl ImageManager {
         };
         let pinned_name =
             digest.filter(|_| !name.contains('@')).map_or(name.clone(), |digest| format!("{name}@{digest}"));
-        let triggers = image.config.and_then(|config| config.on_build).unwrap_or_default();
+        let triggers = match self.triggers(&pinned_name).await? {
+            Some(triggers) if triggers.is_local || pinned_name.contains('@') => triggers.instructions,
+            Some(_) => {
+                let reason = "this node's copy is for another platform; remove it with `docker image rm`";
+                return Err(FindError::NotFound(reason.to_owned()));
+            }
+            // The legacy builder uses the image that the engine shows.
+            None if image.root_fs.is_some() => {
+                image.config.and_then(|config| config.on_build).unwrap_or_default()
+            }
+            None => return Err(FindError::NotFound("the engine has only a part of it".to_owned())),
+        };
         Ok(BaseImage { name, pinned_name, triggers })
+    }
+
+    /// Returns the `ONBUILD` instructions that BuildKit would run for an image, or `None` without BuildKit.
+    pub(super) async fn triggers(&self, name: &str) -> Result<Option<Triggers>, EngineError> {
+        let request = read_triggers(&self.engine, name, self.logins().all().unwrap_or_default());
+        with_watchdog(&self.engine, request).await?.map_err(|error| classify_error(&self.engine, error))
     }
 
     /// Asks the registry which image has the tag `name`.

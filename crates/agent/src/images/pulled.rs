@@ -210,10 +210,16 @@ impl ImageManager {
         Ok(())
     }
 
+    /// Protects pulled images from cleanup until the returned guard is dropped. Without the copy that was checked,
+    /// BuildKit would ask the registry, and might pick another variant of the image.
+    pub(crate) async fn protect_pulled_images(&self) -> tokio::sync::RwLockReadGuard<'_, ()> {
+        self.pulled_lock.read().await
+    }
+
     /// Removes the pulled image names that no retained release needs. The engine deletes an image when its
     /// last name is removed.
     pub(crate) async fn remove_pulled_images(&self) -> Result<(), EngineError> {
-        let Some(ledger) = &self.ledger else { return Ok(()) };
+        let (Some(ledger), Ok(_guard)) = (&self.ledger, self.pulled_lock.try_write()) else { return Ok(()) };
         let mut records = self.pulled_images.records.lock().await;
         if records.is_empty() {
             return Ok(());

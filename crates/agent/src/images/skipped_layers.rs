@@ -10,10 +10,13 @@ use bollard::errors::Error;
 use bollard::models::ImageInspect;
 use bollard::query_parameters::InspectImageOptions;
 use serde_json::Value;
+use temps_project::dockerfile::engine_requests::check_trigger;
 
 use super::archive::MAX_METADATA_BYTES;
 use super::watchdog::short_timeout_client;
-use super::{CLUSTER_LABEL, ImageManager, NODE_LABEL, classify_error, is_internal_image, with_watchdog};
+use super::{
+    CLUSTER_LABEL, ImageManager, NODE_LABEL, classify_error, is_internal_image, is_unavailable, with_watchdog,
+};
 use crate::builder::fetch_base_layers;
 use crate::runtime::docker::EngineError;
 
@@ -35,6 +38,10 @@ impl ImageManager {
         let names = image["RepoDigests"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let mut result = Ok(());
         for name in names.filter(|name| !is_internal_image(name)) {
+            if let Err(reason) = self.check_triggers(name).await? {
+                result = Err(reason);
+                continue;
+            }
             tracing::info!(image = name, "fetching the layers that a pull has skipped");
             let logins = self.logins().all().unwrap_or_default();
             match with_watchdog(&self.engine, fetch_base_layers(&self.engine, name, logins, &labels)).await? {
@@ -43,6 +50,19 @@ impl ImageManager {
             }
         }
         Ok(result)
+    }
+
+    /// Checks that a build from the image `name` would download nothing else. A preview may have chosen the image.
+    async fn check_triggers(&self, name: &str) -> Result<Result<(), String>, EngineError> {
+        let triggers = match self.triggers(name).await {
+            Ok(triggers) => triggers.map(|triggers| triggers.instructions).unwrap_or_default(),
+            Err(error) if is_unavailable(&error) => return Err(error),
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        if triggers.iter().any(|trigger| check_trigger(trigger).is_err()) {
+            return Ok(Err("fetching them would run an `ONBUILD` instruction that may download".to_owned()));
+        }
+        Ok(Ok(()))
     }
 
     /// Inspects an image. An incomplete image may have no `root_fs`.

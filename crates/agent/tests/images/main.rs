@@ -7,6 +7,7 @@ mod nextjs;
 mod patch;
 mod power_loss;
 mod previews;
+mod registry;
 #[path = "../common/shared_engine.rs"]
 mod shared_engine;
 mod support;

@@ -10,14 +10,15 @@ use temps_core::model::BuildOptions;
 use temps_core::text::sanitize;
 
 use super::engine_requests::{EngineRequest, MAX_QUOTED_CHARS, check_instruction};
-use super::{Instruction, instructions, lines, readings, split};
-use crate::pattern::{Pattern, capture, capture_all, find, is_match};
+use super::{Instruction, readings, split};
+use crate::pattern::{Pattern, capture, find, is_match};
 
 const KEYWORD: Pattern = r"(?i)^(FROM|(?:ONBUILD\s+)?(?:COPY|RUN))\s";
 const FLAG: Pattern = r#"(?s)^\s*(--(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'[^']*')*)"#;
 /// The arguments of `FROM` after its flags. Python's `from x import y` does not match.
 const BASE: Pattern = r"(?i)^\s*(\S+)(?:\s+AS\s+(\S+))?$";
-const HERE_DOCUMENT: Pattern = r#"\s\d*<<-?["'\\]?([\w.-]+)"#;
+/// Engines differ in how they read escape characters in a flag, and take two bytes of UTF-8 text for spaces.
+const UNCLEAR_FLAG: Pattern = r"[\\`<\x85\xa0]";
 /// `$NAME`, or `${NAME}` with an optional operator and a word, which may contain simple variables.
 const VARIABLE: Pattern = r"\$(?:(\w+)|\{(\w+)((?::?[-+?](?:[^{}]|\{\w+\})*)?)\})";
 /// Maximum length of an expanded value. It keeps nested variables from growing exponentially.
@@ -34,7 +35,7 @@ struct Step<'a> {
     /// For `FROM`, the name of the stage, which may be empty.
     stage_name: Option<String>,
     platform: Option<String>,
-    /// Whether quotes hide where a source ends.
+    /// Whether an engine may find other sources in it.
     is_unclear: bool,
 }
 
@@ -49,9 +50,9 @@ pub fn replace(
     architecture: &str,
     mut replacement: impl FnMut(&str) -> String,
 ) -> Result<String, EngineRequest> {
-    let instructions = instructions(text);
+    let instructions = readings::usual(text)?;
     let mut steps: Vec<_> = instructions.iter().filter_map(Step::parse).collect();
-    if let Some(instruction) = find_unclear(text, &instructions, &steps) {
+    if let Some(instruction) = find_unclear(text, &steps)? {
         return Err(EngineRequest::UnclearImage(sanitize(&instruction, MAX_QUOTED_CHARS)));
     }
     let variables = global_arguments(&instructions, options, architecture);
@@ -84,8 +85,7 @@ pub fn replace(
                 return Err(EngineRequest::UnclearImage(sanitize(&step.instruction.text, MAX_QUOTED_CHARS)));
             }
         }
-        result[step.instruction.lines.clone()].fill("\n".to_owned());
-        result[step.instruction.lines.start] = format!("{line}{}\n", step.end);
+        step.instruction.replace_in(&mut result, &(line + &step.end));
     }
     Ok(result.concat())
 }
@@ -103,12 +103,16 @@ impl<'a> Step<'a> {
             flags.push(found.groups[0]);
             rest = &rest[found.range.end..];
         }
-        let unquote = |flag: &str| flag.replace(['"', '\'', '\\'], "");
+        let unquote = |flag: &str| flag.replace(['"', '\''], "");
+        let is_unclear = flags.iter().any(|flag| is_match(UNCLEAR_FLAG, flag))
+            || !flags.is_empty() && is_match(r"^\S", rest);
         let (sources, end) = (Vec::new(), keyword.to_owned());
-        let mut step =
-            Self { instruction, sources, end, stage_name: None, platform: None, is_unclear: false };
+        let mut step = Self { instruction, sources, end, stage_name: None, platform: None, is_unclear };
         if keyword.eq_ignore_ascii_case("FROM") {
-            let [base, name, _] = find(BASE, rest)?.groups;
+            // An engine also takes characters outside ASCII for spaces and for `AS`.
+            step.is_unclear |= !rest.is_ascii();
+            let Some(found) = find(BASE, rest) else { return step.is_unclear.then_some(step) };
+            let [base, name, _] = found.groups;
             step.push_source(" ", base);
             step.end = if name.is_empty() { String::new() } else { format!(" AS {name}") };
             step.stage_name = Some(name.to_lowercase());
@@ -133,7 +137,7 @@ impl<'a> Step<'a> {
             }
         }
         step.end.push_str(rest);
-        (!step.sources.is_empty()).then_some(step)
+        (step.is_unclear || !step.sources.is_empty()).then_some(step)
     }
 
     fn push_source(&mut self, before: &str, source: &str) {
@@ -185,33 +189,21 @@ impl<'a> Stages<'a> {
     }
 }
 
-/// Returns a step that the engine may read differently, or that may be text in a here-document.
-fn find_unclear(text: &str, instructions: &[Instruction], steps: &[Step<'_>]) -> Option<String> {
-    for reading in readings(text) {
+/// Returns a step that the engine may read differently.
+fn find_unclear(text: &str, steps: &[Step<'_>]) -> Result<Option<String>, EngineRequest> {
+    for reading in readings::all(text)? {
         let others: Vec<_> = reading.iter().filter(|instruction| has_source(instruction)).collect();
         for index in 0..others.len().max(steps.len()) {
             let (own, other) = (steps.get(index).map(|step| step.instruction), others.get(index).copied());
             if own != other {
-                return other.or(own).map(|instruction| instruction.text.clone());
+                return Ok(other.or(own).map(|instruction| instruction.text.clone()));
             }
         }
     }
-    let positions: BTreeSet<_> = lines(text).map(str::trim).zip(0..).collect();
-    let mut document_end = 0;
-    for instruction in instructions {
-        if instruction.lines.start < document_end {
-            if has_source(instruction) {
-                return Some(instruction.text.clone());
-            }
-            continue;
-        }
-        document_end = instruction.lines.end;
-        for word in capture_all(HERE_DOCUMENT, &instruction.text) {
-            let last_line = positions.range((word, document_end)..(word, usize::MAX)).next();
-            document_end = last_line.map_or(document_end, |(_, index)| index + 1);
-        }
-    }
-    steps.iter().find(|step| step.is_unclear).map(|step| step.instruction.text.clone())
+    // With an escape character at its end, the rewritten instruction would continue on the next line.
+    let escapes = readings::escape_characters(text);
+    let unclear = steps.iter().find(|step| step.is_unclear || step.instruction.text.ends_with(&*escapes));
+    Ok(unclear.map(|step| step.instruction.text.clone()))
 }
 
 /// Returns the variables that `FROM` can use: those of the platform, and the arguments before the first stage.

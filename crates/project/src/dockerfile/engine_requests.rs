@@ -12,7 +12,9 @@ use crate::pattern::{Pattern, capture, is_match};
 const FRONTEND_ARGUMENT: &str = "BUILDKIT_SYNTAX";
 const DOCKERS_FRONTEND: Pattern = r"^(docker\.io/)?docker/dockerfile(:[\w.-]+)?(@sha256:[0-9a-f]{64})?$";
 /// An `ADD` instruction. The group has its arguments without the flags.
-const ADD: Pattern = r"(?is)^(?:ONBUILD\s+)?ADD(?:\s+--[a-z-]+(?:=\S*)?)*\s+(.*)";
+pub(super) const ADD: Pattern = r"(?is)^(?:ONBUILD\s+)?ADD(?:\s+--[a-z-]+(?:=[!-~]*)?)*\s+(.*)";
+/// An engine skips invisible characters, such as a no-break space, before the instruction after `ONBUILD`.
+const HIDDEN_TRIGGER: Pattern = r"(?i)^ONBUILD\s+[^a-z\s]";
 /// An image from a registry on the machine itself or at a link-local address, in `FROM` or in a flag.
 const LOCAL_IMAGE: Pattern = r#"(?i)(?:^FROM\s+(?:--\S+\s+)*|[-=,]from=)["']?((?:localhost|(?:0|127|169\.254)\.[\d.]+|\[[\w:.]+\])(?::\d+)?/[^\s,"']*)"#;
 pub(super) const MAX_QUOTED_CHARS: usize = 200;
@@ -37,10 +39,15 @@ pub enum EngineRequest {
     LocalImage(String),
     #[error(
         "a preview cannot use `{0}`, because Temps cannot tell which image that names, and must check the image for \
-         downloads; write the instruction on one line with the image's plain name, or, if it is text in a \
-         here-document, move that text to a file"
+         downloads; write the instruction on one line with the image's plain name"
     )]
     UnclearImage(String),
+    #[error(
+        "a preview cannot use `{0}`, because container engines differ in how they read it, which could hide a \
+         download; remove any invisible characters, give a here-document a plain name such as `<<EOF`, or move its \
+         text to a file"
+    )]
+    UnclearInstruction(String),
     #[error(
         "a preview cannot use `--platform={0}`, because Temps checks base images for downloads only on the node's \
          own platform; remove the flag"
@@ -58,7 +65,8 @@ pub enum EngineRequest {
 /// # Errors
 /// The first request that the engine would make.
 pub fn check(text: &str, arguments: &BTreeMap<String, String>) -> Result<(), EngineRequest> {
-    let instructions: Vec<_> = readings(text).flatten().map(|instruction| instruction.text).collect();
+    let instructions: Vec<_> =
+        readings::all(text)?.into_iter().flatten().map(|instruction| instruction.text).collect();
     // BuildKit also reads the frontend from a file that is a JSON object.
     let json = instructions.first().map(String::as_str).filter(|first| first.starts_with('{'));
     let argument = arguments.get(FRONTEND_ARGUMENT).map(String::as_str);
@@ -72,44 +80,43 @@ pub fn check(text: &str, arguments: &BTreeMap<String, String>) -> Result<(), Eng
 /// The first request that the engine would make.
 pub fn check_trigger(trigger: &str) -> Result<(), EngineRequest> {
     check(trigger, &BTreeMap::new())?;
-    if readings(trigger).flatten().any(|instruction| base_images::has_source(&instruction)) {
+    if readings::all(trigger)?.iter().flatten().any(base_images::has_source) {
         return Err(EngineRequest::IndirectImage(sanitize(trigger, MAX_QUOTED_CHARS)));
     }
     Ok(())
 }
 
-/// Checks the image of a frontend.
-///
-/// # Errors
-/// Fails for any frontend but Docker's.
-pub fn check_frontend(image: &str) -> Result<(), EngineRequest> {
+fn check_frontend(image: &str) -> Result<(), EngineRequest> {
     if is_match(DOCKERS_FRONTEND, image) {
         return Ok(());
     }
     Err(EngineRequest::Frontend(sanitize(image, MAX_QUOTED_CHARS)))
 }
 
-/// Checks one instruction.
-///
-/// # Errors
-/// The request that the engine would make.
-pub fn check_instruction(instruction: &str) -> Result<(), EngineRequest> {
+pub(super) fn check_instruction(instruction: &str) -> Result<(), EngineRequest> {
+    if is_match(HIDDEN_TRIGGER, instruction) {
+        return Err(readings::unclear(instruction));
+    }
     if let Some(image) = capture(LOCAL_IMAGE, instruction) {
         return Err(EngineRequest::LocalImage(sanitize(image, MAX_QUOTED_CHARS)));
     }
     let arguments = capture(ADD, instruction).unwrap_or_default();
     let words: Vec<_> = arguments.split_whitespace().flat_map(|word| word.split(',')).collect();
     let is_remote = |(index, word): &(usize, &&str)| {
-        // Every URL and Git remote has a colon before its first slash. A variable or an escape sequence can hide
-        // that colon, and a base image can set any variable.
         let start = word.split('/').next().unwrap_or_default();
         let is_source = index + 1 < words.len();
         // The last word is the target, unless the engine has already expanded the target to nothing.
-        is_source && start.contains([':', '$', '\\']) || word.contains("://") || is_match("@.*:", start)
+        is_source && may_be_remote(word) || word.contains("://") || is_match("@.*:", start)
     };
     words.iter().enumerate().find(is_remote).map_or(Ok(()), |(_, source)| {
         Err(EngineRequest::Download(sanitize(source.trim_matches(['[', ']', '"']), MAX_QUOTED_CHARS)))
     })
+}
+
+/// Every URL and Git remote has a colon before its first slash. A variable or an escape sequence can hide that colon,
+/// and a base image can set any variable.
+pub(super) fn may_be_remote(source: &str) -> bool {
+    source.split('/').next().unwrap_or_default().contains([':', '$', '\\'])
 }
 
 #[cfg(test)]

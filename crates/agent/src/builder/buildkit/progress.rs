@@ -7,7 +7,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use temps_core::text::docker::DockerMessage;
-use temps_project::dockerfile::engine_requests::{self, EngineRequest};
 
 use super::super::log::BuildLog;
 use super::BuildRequest;
@@ -94,11 +93,6 @@ impl<'a> ProgressParser<'a> {
                         that an operator has tagged"
                 .to_owned());
         }
-        // A preview's Dockerfile and base images were checked before the build. That cannot rule out that the
-        // engine picks another variant from an image's index, so stop such a build before it uses a response.
-        for step in message.steps.iter().filter(|_| self.is_preview) {
-            check_preview_step(&step.name).map_err(|request| request.to_string())?;
-        }
         for step in &message.steps {
             if let Some(image) =
                 registry_image(&step.name).filter(|image| !self.base_images.contains_key(*image))
@@ -156,16 +150,6 @@ impl<'a> ProgressParser<'a> {
     }
 }
 
-fn check_preview_step(name: &str) -> Result<(), EngineRequest> {
-    if let Some(frontend) = frontend(name) {
-        return engine_requests::check_frontend(frontend);
-    }
-    let image = referenced_image(name).map(|image| format!("FROM {image}"));
-    // Old engines name a download by its URL.
-    let url = name.starts_with("http").then(|| format!("ADD {name}"));
-    engine_requests::check_instruction(&image.or(url).unwrap_or_else(|| step_instruction(name).to_owned()))
-}
-
 /// Returns the frontend that a step fetches.
 fn frontend(name: &str) -> Option<&str> {
     let image = step_instruction(name).strip_prefix(FRONTEND_PREFIX)?;
@@ -195,16 +179,7 @@ fn registry_image(name: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{EngineRequest, check_preview_step, step_instruction};
-
-    #[test]
-    fn preview_may_fetch_only_dockers_frontend() {
-        for start in ["resolve image config for ", "resolve image config for docker-image://"] {
-            assert_eq!(check_preview_step(&format!("{start}docker.io/docker/dockerfile:1")), Ok(()));
-            let refusal = EngineRequest::Frontend("example.com/own:1".to_owned());
-            assert_eq!(check_preview_step(&format!("{start}example.com/own:1")), Err(refusal));
-        }
-    }
+    use super::step_instruction;
 
     #[test]
     fn extracts_instruction_from_step_name() {

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bollard::auth::DockerCredentials;
-use bytes::{BufMut, Bytes, BytesMut};
-use http_body_util::{BodyExt, Empty, Full, Limited};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderMap, HeaderValue, UPGRADE};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -21,6 +21,7 @@ use temps_core::model::Redacted;
 use temps_ledger::wall_clock;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::grpc;
 use crate::runtime::docker::Engine;
 
 const HEALTH_METHOD: &str = "/grpc.health.v1.Health/Check";
@@ -89,33 +90,18 @@ impl Session {
             SESSION_COUNTER.fetch_add(1, Ordering::Relaxed)
         );
         let request = engine.new_request(Method::POST, "/session").await?;
-        let (mut sender, connection) = engine.open_connection(None).await?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(async move {
-            // Connection errors surface in the pending request or upgrade.
-            let _ = connection.with_upgrades().await;
-        }));
         let mut request = request
-            .header(CONNECTION, "Upgrade")
-            .header(UPGRADE, "h2c")
             .header("X-Docker-Expose-Session-Uuid", &id)
             .header("X-Docker-Expose-Session-Name", "temps");
         for method in [HEALTH_METHOD, LOGIN_METHOD, SECRET_METHOD] {
             request = request.header("X-Docker-Expose-Session-Grpc-Method", method);
         }
-        let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
-        let response = sender.send_request(request).await.map_err(io::Error::other)?;
-        match response.status() {
-            StatusCode::SWITCHING_PROTOCOLS => {}
-            // A temporary failure must not cost a build its secrets and its isolation.
-            status if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => {
-                return Err(io::Error::other(format!("cannot open a BuildKit session: {status}")));
-            }
-            status => return Ok(Err(status)),
-        }
-        let upgraded_io = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
+        let upgraded_io = match grpc::upgrade(engine, request).await? {
+            Ok(stream) => stream,
+            Err(status) => return Ok(Err(status)),
+        };
         let credentials = Arc::new(credentials);
         let server = tokio::spawn(async move {
-            let _connection = connection;
             let service = service_fn(move |request| handle_request(Arc::clone(&credentials), request));
             // The engine closes the connection after the build.
             let _ = http2::Builder::new(TokioExecutor::new()).serve_connection(upgraded_io, service).await;
@@ -135,25 +121,18 @@ async fn handle_request(
     let path = request.uri().path().to_owned();
     let payload = Limited::new(request.into_body(), MAX_REQUEST_BYTES).collect().await;
     let payload = payload.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-    // Skip the gRPC frame header: a compression flag and a 4-byte length.
-    let lookup_request = LookupRequest::decode(payload.get(5..).unwrap_or_default()).unwrap_or_default();
-    let (message, status) = match credentials.respond(&path, &lookup_request.name) {
-        Ok(message) => (message, "0"),
-        Err(code) => (Vec::new(), code),
+    let lookup_request: LookupRequest = grpc::decode(&payload).unwrap_or_default();
+    let (body, status) = match credentials.respond(&path, &lookup_request.name) {
+        Ok(message) => (grpc::frame(&message), "0"),
+        Err(code) => (Bytes::new(), code),
     };
-    let mut body = BytesMut::new();
-    if status == "0" {
-        body.put_u8(0);
-        body.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
-        body.put_slice(&message);
-    }
     let trailers = HeaderMap::from_iter([(
         hyper::header::HeaderName::from_static("grpc-status"),
         HeaderValue::from_static(status),
     )]);
-    let body = Full::new(body.freeze()).with_trailers(async move { Some(Ok(trailers)) });
+    let body = Full::new(body).with_trailers(async move { Some(Ok(trailers)) });
     let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(grpc::MEDIA_TYPE));
     Ok(response)
 }
 

@@ -22,7 +22,8 @@ fn replaces_images_wherever_they_are_named() {
             "FROM <a>\nRUN --mount=target=\"/a b\" --mount=ro,From=<b>,target=/b c --from=d\n",
         ),
         ("FROM a\nONBUILD COPY --from=b / /\n", "FROM <a>\nONBUILD COPY --from=<b> / /\n"),
-        ("FROM a\nRUN <<EOF\nfrom b import c\nEOF\n", "FROM <a>\nRUN <<EOF\nfrom b import c\nEOF\n"),
+        ("FROM --platform=${TARGETPLATFORM:-linux/amd64} a\n", "FROM <a>\n"),
+        ("FROM --platform=$BUILDOS/$BUILDARCH a\n", "FROM <a>\n"),
     ] {
         assert_eq!(replace(text, None).as_deref(), Ok(expected), "{text}");
     }
@@ -58,8 +59,36 @@ fn refuses_images_that_cannot_be_checked() {
         ("FROM --platform=linux/arm64 a", Platform("linux/arm64".to_owned())),
         ("ARG A=a.b\nFROM ${A%.*}", UnclearImage("FROM ${A%.*}".to_owned())),
         ("FROM a\nRUN b \\\\\nFROM c", UnclearImage("FROM c".to_owned())),
-        ("FROM a\nCOPY <<EOF /a\nFROM b\nEOF", UnclearImage("FROM b".to_owned())),
     ] {
         assert_eq!(replace(text, None), Err(expected), "{text}");
+    }
+    for text in [
+        "FROM \u{a0} b",
+        "FROM a\nCOPY --chown=à--from=b / /",
+        "# escape=`\nFROM a\nCOPY --fr`om=b / /",
+        "FROM a\nRUN --mount=\"from=b,target=/b",
+        "FROM a\nCOPY --from=a / /\\\u{a0}\nFROM scratch AS b\nFROM b",
+    ] {
+        assert!(matches!(replace(text, None), Err(UnclearImage(_))), "{text}");
+    }
+}
+
+#[test]
+fn ordinary_here_documents_stay_as_they_are() {
+    for steps in [
+        "RUN python3 <<EOF\nfrom b import c\nEOF",
+        "RUN python3 <<CMD\nfrom b import c\nCMD",
+        "COPY <<'SQL' /a.sql\nSELECT *\nFROM users AS u\n;\nALTER TABLE a\n  ADD b text DEFAULT 'c'::text NOT NULL;\nSQL",
+        "RUN <<-\"EOF\" bash\n\tpsql <<SQL\n\tSELECT 'it''s'\n\tFROM users\nSQL\n\tEOF",
+        "COPY <<A <<B /c/\nFROM b\nA\nADD http://example.com/a /a\nB",
+        "RUN cat > /a << EOF\r\nFROM users\r\nEOF\r",
+        "COPY <<EOF /motd\n/\\\nEOF",
+        "RUN cat <<<\"${A:-\"b\"}\"",
+        "RUN echo $((1<<20)) \"a << $b\" 'cout << \"a\";' && cat <<<\"$A\"",
+        "RUN [\"sh\", \"-c\", \"echo $((1 << $A))\"]",
+    ] {
+        let text = format!("FROM a\n{steps}\nCOPY --from=z / /\n");
+        assert_eq!(crate::dockerfile::engine_requests::check(&text, &[].into()), Ok(()), "{steps}");
+        assert_eq!(replace(&text, None), Ok(format!("FROM <a>\n{steps}\nCOPY --from=<z> / /\n")));
     }
 }

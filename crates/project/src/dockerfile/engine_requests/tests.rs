@@ -1,6 +1,6 @@
 //! Tests for the requests that a preview may not make.
 
-use super::EngineRequest::{Download, Frontend, IndirectImage, LocalImage};
+use super::EngineRequest::{Download, Frontend, IndirectImage, LocalImage, UnclearInstruction};
 use super::{check, check_trigger};
 
 const URL: &str = "http://example.com/a";
@@ -23,9 +23,36 @@ fn finds_downloads_however_they_are_written() {
         ("# syntax=docker/dockerfile:1\n# escape=`\nRUN echo `\nADD http://example.com/a /a", URL),
         ("RUN <<EOF\necho \\\nEOF\nADD http://example.com/a /a", URL),
         ("RUN echo \\\\\nADD http://example.com/a /a", URL),
+        ("RUN echo \\\u{a0}\nADD http://example.com/a /a", URL),
+        ("RUN echo \\\n\u{feff}# A comment\nADD http://example.com/a /a", URL),
+        ("ADD --chown=1\u{a0}http://example.com/a /a", URL),
+        ("RUN echo ' <<EOF '\nADD http://example.com/a /a\nRUN <<EOF\nEOF", URL),
         ("ADD <<EOF http://example.com/a /a/\ntext\nEOF", URL),
     ] {
         assert_eq!(check(text, &[].into()), Err(Download(source.to_owned())), "{text}");
+    }
+}
+
+#[test]
+fn refuses_what_engines_may_read_differently() {
+    for text in [
+        "RUN <<#x\necho \\\n#x\nADD URL /a",
+        "RUN <<'#x'\necho \\\n#x\nADD URL /a",
+        "RUN <<\"a b\"\nFROM scratch AS b\na b\nFROM b",
+        "RUN <<E\"O\"F\nRUN <<B\nEOF\nADD URL /a\nB",
+        "ONBUİLD RUN <<#x\necho \\\n#x\nADD URL /a",
+        "RUN (${A:-}<<#x\necho \\\n#x\nADD URL /a",
+        "RUN \"${A:-\"'\"}\" <<#x '\necho \\\n#x\nADD URL /a",
+        // An engine that sees no here-document at first would accept these.
+        "RUN cat<<EOF\nADD URL /a\nRUN <<EOF\nEOF",
+        "RUN cat<<EOF\nADD URL /a\nRUN echo \\\nEOF",
+        "RUN cat<<CMD\nADD URL /a\nCMD",
+        "RUN cat<<CMD\nFROM b\nCMD",
+        "RUN echo \\\r\r\nADD URL /a",
+        "ONBUILD \u{a0}ADD URL /a",
+    ] {
+        let result = check(&text.replace("URL", URL), &[].into());
+        assert!(matches!(result, Err(UnclearInstruction(_))), "{text}: {result:?}");
     }
 }
 
