@@ -189,7 +189,9 @@ pub(crate) async fn change_password(
 }
 
 fn parse_code(context: &ApiContext, code: &str) -> ApiResult<CodeSecret> {
-    let code: CodeSecret = code.parse().map_err(|e: TokenError| Status::invalid_argument(e.to_string()))?;
+    let code: CodeSecret = code.parse().map_err(|e: TokenError| {
+        Status::invalid_argument(e.to_string().replace("the token", "the one-time code"))
+    })?;
     if context.is_cluster_ca(code.fingerprint()) {
         Ok(code)
     } else {

@@ -368,7 +368,7 @@ async fn pages_warn_and_are_read_only_without_quorum() {
         assert!(page.text.contains("No quorum: data may be stale"), "{path}: {}", page.text);
     }
     // These pages need a quorum, because permissions may have changed on other nodes.
-    for path in ["/access", "/audit"] {
+    for path in ["/access", "/access/anna", "/audit"] {
         assert_eq!(browser.get(path).await.status, 503, "{path}");
     }
     let fields = [("word", token), ("instances.web", "4".to_owned())];

@@ -104,9 +104,8 @@ struct AuditPage {
     pruned_count: u64,
 }
 
-/// Renders the audit log page. Requires a quorum, because the user's permissions may have changed on other
-/// nodes.
 pub(super) async fn audit_page(session: Session, Query(query): Query<AuditQuery>) -> PageResult {
+    super::require_quorum(&session)?;
     let request = query.to_request()?;
     let limit = request.limit as usize;
     let response = Operations::list_audit(&session.context, session.caller.clone(), request).await?;

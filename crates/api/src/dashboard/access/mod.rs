@@ -81,8 +81,8 @@ struct PersonPage {
     projects: Options,
 }
 
-/// Requires a quorum, because the user's permissions may have changed on other nodes.
 async fn list_page(session: Session) -> PageResult {
+    require_quorum(&session)?;
     let ListPeopleResponse { people, second_factor_required } = people::list(&session).await?;
     let (tokens, projects) = (tokens::list(&session).await?, choices::projects(&session).await?);
     let layout = Layout::new(&session, ACCESS_PATH).await;
@@ -90,12 +90,19 @@ async fn list_page(session: Session) -> PageResult {
 }
 
 async fn person_page(Path(name): Path<String>, session: Session) -> PageResult {
+    require_quorum(&session)?;
     let ListPeopleResponse { people, second_factor_required } = people::list(&session).await?;
     let person = people.into_iter().find(|person| person.name == name);
     let person = person.ok_or_else(|| Status::not_found(format!("there is no person {name:?}")))?;
     let projects = choices::projects(&session).await?;
     let layout = Layout::new(&session, ACCESS_PATH).await;
     render(&PersonPage { layout, person, second_factor_required, projects })
+}
+
+/// Refuses a page for admins without a quorum, because the user may have lost that role on other nodes.
+fn require_quorum(session: &Session) -> Result<(), Status> {
+    let message = "this node has no quorum, so it cannot confirm your role; try another node, or wait";
+    if session.context.has_quorum == Some(true) { Ok(()) } else { Err(Status::unavailable(message)) }
 }
 
 /// How long a token or a one-time code is valid.

@@ -51,7 +51,7 @@ form! {
     struct RedeemCode() {
         code: Secret<String> = Field::text("One-time code")
             .autocomplete("one-time-code")
-            .about(&["the code is", "the code has", "one-time code", "the token", "but got"]),
+            .about(&["the code is", "the code has", "one-time code", "but got"]),
         name: Option<String> = Field::text("Name")
             .hint("Only the first admin chooses a name.")
             .autocomplete("username")

@@ -1,7 +1,7 @@
 //! The pages of people, tokens and the audit log.
 
-use temps_core::command::{Access, Command, NewToken};
-use temps_core::model::{Role, TokenId};
+use temps_core::command::{Command, NewToken};
+use temps_core::model::Role;
 use temps_ledger::{Ledger, Proposal};
 use temps_wire::proto::RemovePersonRequest;
 
@@ -118,7 +118,7 @@ async fn a_person_is_disabled_enabled_and_reset() {
     add_bob(&browser).await;
     browser.send(&earlier).await.refused("", "the account of bob was removed");
 
-    cluster.write(Command::Access(Access::RevokeToken { token: TokenId(1) })).await;
+    browser.submit("/access", "RevokeToken", &[("name", "admin")]).await.done("was revoked");
     let last_admin = browser.submit("/access/anna", "RemovePerson", &[]).await.asked("your own account");
     last_admin.refused("", "or create an admin token that never expires.");
 }
@@ -184,12 +184,15 @@ async fn shows_account_status_and_token_expiry() {
 async fn revokes_the_chosen_token_even_if_another_is_named_like_its_id() {
     let cluster = Cluster::start(1).await;
     let browser = Browser::sign_in(&cluster).await;
-    for name in ["ci", "t2"] {
-        browser.submit("/access", "CreateToken", &[("name", name), ("role", "viewer")]).await.secret();
-    }
-    let revoked = browser.submit("/access", "RevokeToken", &[("id", "t2")]).await;
+    let create = async |name: &str| {
+        browser.submit("/access", "CreateToken", &[("name", name), ("role", "viewer")]).await.secret()
+    };
+    create("ci").await;
+    let id = cluster.log.state().tokens.keys().next_back().unwrap().to_string();
+    create(&id).await;
+    let revoked = browser.submit("/access", "RevokeToken", &[("id", &id)]).await;
     revoked.asked("Revoke the token ci (viewer)?").done("The token ci was revoked.");
-    assert!(cluster.log.state().tokens.values().map(|token| &token.name).eq(["admin", "t2"]));
+    assert!(cluster.log.state().tokens.values().map(|token| &token.name).eq(["admin", &id]));
 }
 
 #[tokio::test]

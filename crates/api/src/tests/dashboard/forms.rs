@@ -140,7 +140,12 @@ impl Outcome {
         let message = match field {
             "" if self.page.contains("notice bad errors") => self.text_after("notice bad errors", "</div>"),
             "" => self.text_after("id=\"result\"", "</p>"),
-            _ => self.text_after(&format!("-{field}-notes\">\n"), "</div>"),
+            _ => {
+                let form = self.text_after("notice bad errors", "</form>");
+                let notes = form.split_once(&format!("-{field}-notes\">\n")).map(|(_, rest)| rest);
+                assert!(notes.is_some(), "there is no message beside {field} in {form}");
+                notes.unwrap().split("</div>").next().unwrap().to_owned()
+            }
         };
         assert!(message.contains(expected), "{expected:?} is not in {message:?}");
         assert!(!message.replace("-----", "").contains("--"), "a flag is in {message:?}");
