@@ -233,13 +233,32 @@ impl Chrome {
         })
     }
 
-    /// Clicks an element and accepts the confirmation dialog that it opens.
+    /// Inserts `text` into the focused field at once.
     ///
     /// # Errors
-    /// Fails if no element matches or no dialog opens.
+    /// Fails if the browser rejects the command.
+    pub fn paste(&self, text: &str) -> Result {
+        self.devtools_command("Input.insertText", json!({ "text": text })).map(drop)
+    }
+
+    /// Runs `action`, and waits until the page that it leads to has loaded.
+    ///
+    /// # Errors
+    /// Fails if the action does, or if no new page loads in time.
+    pub fn navigate(&self, timeout: Duration, action: impl FnOnce() -> Result) -> Result {
+        self.evaluate("window.isOld = true")?;
+        action()?;
+        let is_loaded = "return !window.isOld && document.readyState == 'complete'";
+        wait::until("the next page", timeout, || self.evaluate(is_loaded).is_ok_and(|value| value == true))
+    }
+
+    /// Clicks the button of a form, confirms the question that follows, and waits for the result.
+    ///
+    /// # Errors
+    /// Fails if no element matches or the form does not ask.
     pub fn click_and_confirm(&self, selector: &str) -> Result {
-        self.click(selector)?;
-        self.runtime.block_on(self.client.accept_alert()).context(selector)
+        self.navigate(RENDER_TIMEOUT, || self.click(selector))?;
+        self.navigate(RENDER_TIMEOUT, || self.click("#question button")).context(selector)
     }
 
     /// Runs a script in the page and returns its result.

@@ -1,0 +1,3 @@
+//! The forms of access.
+
+pub(crate) const FORMS: &[&str] = &[];

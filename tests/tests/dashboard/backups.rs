@@ -1,0 +1,3 @@
+//! The forms of backups.
+
+pub(crate) const FORMS: &[&str] = &[];

@@ -1,0 +1,3 @@
+//! The forms of databases.
+
+pub(crate) const FORMS: &[&str] = &[];

@@ -1,0 +1,3 @@
+//! The forms of deployments.
+
+pub(crate) const FORMS: &[&str] = &[];

@@ -1,0 +1,3 @@
+//! The forms of nodes.
+
+pub(crate) const FORMS: &[&str] = &[];

@@ -1,0 +1,3 @@
+//! The forms of projects.
+
+pub(crate) const FORMS: &[&str] = &[];
