@@ -140,6 +140,7 @@ fn pages() -> Router<ApiContext> {
         .route("/databases", get(databases::list_page))
         .route("/databases/{database}", get(databases::database_page))
         .route("/domains", get(domains::list_page))
+        .route("/domains/{name}", get(domains::verification_page))
         .route("/projects/{project}/{environment}/domains", get(domains::environment_page))
         .route("/previews", get(lists::previews_page))
         .route("/previews/{action}", post(lists::update_previews))

@@ -1,18 +1,20 @@
 //! The forms of application domains and of the cluster's domain.
 
 use askama::Template;
+use axum::extract::Path;
 use temps_wire::proto::{
     AddDomainRequest, ClusterDomainName, Domain, GetClusterDomainRequest, ListDomainsRequest,
     ListDomainsResponse, Reached, RemoveDomainRequest, VerifyDomainRequest,
 };
 use temps_wire::wording::responses;
+use tonic::Status;
 
 use super::DOMAINS_PATH;
 use crate::dashboard::choices::Target;
 use crate::dashboard::forms::{Action, Answer, Button, Done, Field, Pem, Question, Refusal, Secret, form};
 use crate::dashboard::layout::Layout;
-use crate::dashboard::render;
 use crate::dashboard::session::Session;
+use crate::dashboard::{PageResult, render};
 use crate::operations::Operations;
 
 const OWN_CERTIFICATE: &str = "Use your own certificate";
@@ -78,17 +80,38 @@ form! {
     } => Button::new("Verify").named(format!("Verify {}", domain.name))
 }
 
-/// The result of checking whether a domain points to this cluster.
+/// The page that checks whether a domain points to this cluster.
 #[derive(Template)]
 #[template(path = "verified.html")]
 struct VerificationPage {
     layout: Layout,
     domain: Domain,
+    result: Option<Verification>,
+    port: Option<u16>,
+}
+
+struct Verification {
     points_to_cluster: bool,
     dns_error: String,
     probes: Vec<Reached>,
     certificate: String,
-    port: Option<u16>,
+}
+
+/// Shows the form without a result, after a reload or a refusal.
+pub(in crate::dashboard) async fn verification_page(
+    Path(name): Path<String>,
+    session: Session,
+) -> PageResult {
+    let request = ListDomainsRequest::default();
+    let domains = Operations::list_domains(&session.context, session.caller.clone(), request).await?.domains;
+    let domain = domains.into_iter().find(|domain| domain.name == name);
+    let domain = domain.ok_or_else(|| Status::not_found(format!("there is no domain {name:?}")))?;
+    render(&VerificationPage {
+        layout: Layout::new(&session, DOMAINS_PATH).await,
+        domain,
+        result: None,
+        port: None,
+    })
 }
 
 impl Action for VerifyDomain {
@@ -101,15 +124,15 @@ impl Action for VerifyDomain {
             true => Some("a new certificate is being ordered".to_owned()),
             false => responses::certificate(&domain, list(session).await?.acme.is_some()),
         };
-        Ok(Done::Page(render(&VerificationPage {
-            layout: Layout::new(session, DOMAINS_PATH).await,
-            domain,
+        let mut layout = Layout::new(session, DOMAINS_PATH).await;
+        layout.forms.page = format!("{DOMAINS_PATH}/{}", domain.name);
+        let result = Some(Verification {
             points_to_cluster,
             dns_error: result.unresolved,
             probes: result.reached,
             certificate: certificate.unwrap_or_else(|| "none".to_owned()),
-            port: self.port,
-        })?))
+        });
+        Ok(Done::Page(render(&VerificationPage { layout, domain, result, port: self.port })?))
     }
 }
 

@@ -23,6 +23,7 @@ use super::{PageResult, format, render};
 use crate::context::ApiContext;
 use crate::operations::Operations;
 use acme::{SetAcme, StopAcme};
+pub(super) use actions::verification_page;
 use actions::{
     AddDomain, ChangeClusterDomain, ForgetClusterDomain, RemoveCertificate, RemoveDomain, VerifyDomain,
 };
