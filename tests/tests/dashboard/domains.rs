@@ -1,14 +1,15 @@
 //! The forms of domains and certificates.
 
-use std::fs;
+use std::net::TcpListener;
 use std::time::Duration;
+use std::{fs, thread};
 
 use serde_json::Value;
 use temps_tests::app::App;
 use temps_tests::clients::http_client::HttpClient;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
-use temps_tests::error::Result;
+use temps_tests::error::{Context, Result};
 use temps_tests::services::acme::{Pebble, generate_certificate};
 use temps_tests::wait;
 
@@ -30,7 +31,7 @@ const LIST: &[&str] = &["domains", "list"];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-#[ignore = "needs Chromium and Pebble"]
+#[ignore = "needs root, Chromium and Pebble"]
 fn forms_work_in_a_browser() -> Result {
     let cluster = Cluster::start_with(Backend::Processes, 1, "15s")?;
     cluster.deploy_ok(&App::named("shop", "v1")?)?;
@@ -88,13 +89,13 @@ fn verification(cluster: &Cluster, walk: &Walk) -> Result {
     let edge = cluster.nodes[0].config.edge_addr;
     let name = edge.ip().to_string();
     cluster.cli().text(&["domains", "add", &name, "-p", "shop"])?;
-    let verify = || {
-        walk.open(PAGE)?;
-        walk.chrome.navigate(TIMEOUT, || walk.chrome.click(&format!("button[aria-label='Verify {name}']")))
-    };
-    walk.form_after("VerifyDomain", verify)
+    // Without a port, Temps probes port 80. Another server responds there.
+    let listener = TcpListener::bind((edge.ip(), 80)).context("port 80")?;
+    thread::spawn(move || listener.incoming().for_each(drop));
+    walk.form("VerifyDomain", PAGE).having("name", &name).shows("does not point to this cluster").run();
+    walk.form("VerifyDomain", format!("{PAGE}/{name}"))
         .fill("port", edge.port().to_string())
-        .accepts_any_text()
+        .invalid("port", "http", "Enter a whole number")
         .shows("a node of this cluster")
         .run();
     cluster.cli().text(&["domains", "rm", &name]).map(drop)

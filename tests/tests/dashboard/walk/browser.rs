@@ -101,6 +101,13 @@ impl Form {
         ))?)?)
     }
 
+    /// Returns the path and the fields that the browser would send now.
+    pub(super) fn request(&self, chrome: &Chrome) -> Result<(String, Vec<(String, String)>)> {
+        let request =
+            query(chrome, &self.selector, "[it.getAttribute('action') ?? '', [...new FormData(it)]]")?;
+        Ok(serde_json::from_value(request)?)
+    }
+
     pub(super) fn control(&self, name: &str) -> Result<&Control> {
         self.controls.iter().find(|control| control.name == name).ok_or_else(|| {
             let names: Vec<_> = self.controls.iter().map(|control| &control.name).collect();

@@ -4,9 +4,12 @@
 //! 2. Invalid: the form returns with the message beside its field, with its input, and without its secrets.
 //! 3. Valid, with the keyboard: the page reports the result, and the API shows the effect.
 //! 4. Valid again, with the mouse, after the effect has been undone.
+//!
+//! Before the third step, an [`outsider`] sends the same input, and must neither change nor learn anything.
 
 mod browser;
 mod case;
+mod outsider;
 mod steps;
 
 use std::cell::RefCell;
@@ -23,11 +26,13 @@ use temps_tests::error::Result;
 use temps_tests::{check, check_eq};
 
 use case::{Case, Text};
+use outsider::Outsider;
 
 /// A browser that is signed in as the admin `ada` at the first node, and the results of its cases.
 pub(crate) struct Walk {
     pub(crate) chrome: Chrome,
     cli: Cli,
+    outsider: Outsider,
     origin: String,
     directory: PathBuf,
     listed: BTreeSet<&'static str>,
@@ -41,6 +46,7 @@ impl Walk {
         Ok(Self {
             chrome: dashboard::sign_in(cluster, "ada", 0)?,
             cli: cluster.cli(),
+            outsider: Outsider::new(cluster)?,
             origin: dashboard::url_at(cluster, 0, ""),
             directory: cluster.root().to_owned(),
             listed: forms.iter().copied().collect(),
@@ -65,6 +71,7 @@ impl Walk {
 
     /// Fails if a case has failed, or if the cases were not those of the listed forms.
     pub(crate) fn finish(self) -> Result {
+        self.outsider.close()?;
         let failed = self.failed.take();
         check!(failed.is_empty(), "these forms have failed, for the reasons above: {failed:?}");
         check_eq!(self.passed.take(), self.listed, "the forms that were submitted");

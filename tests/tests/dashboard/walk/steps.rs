@@ -126,6 +126,9 @@ impl Case<'_> {
         let question = self.question.as_ref().map(|text| text.get()).transpose()?;
         let notice = self.notice.as_ref().map(|text| text.get()).transpose()?;
         let typed = self.fill_in(form, &[])?;
+        if device == Device::Keyboard {
+            self.submit_as_outsider(form, before).context("as a user without access")?;
+        }
         let mut page = self.submit(form, device)?;
         match (&page.question, question) {
             (Some(shown), Some(text)) => {
@@ -160,6 +163,16 @@ impl Case<'_> {
             self.await_state("the effect", has_acted)?;
         }
         self.check.as_ref().map_or(Ok(()), |check| check())
+    }
+
+    fn submit_as_outsider(&self, form: &Form, before: &Value) -> Result {
+        let (path, fields) = form.request(self.chrome())?;
+        // Filters and the forms for signing in have other paths.
+        if self.is_for_every_user || !path.starts_with("/forms/") {
+            return Ok(());
+        }
+        self.walk.outsider.check_refused(&path, &fields)?;
+        self.check_unchanged(before)
     }
 
     /// Loads the page until it has the form.
