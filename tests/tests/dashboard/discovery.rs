@@ -31,7 +31,7 @@ fn every_form_has_a_case() -> Result {
     problems.extend(cases.difference(&forms).map(|form| format!("{form} has a case, but no page shows it")));
     check!(
         problems.is_empty(),
-        "see the recipe for a form in docs/contributing/recipes.md:\n{}",
+        "see \"A dashboard form\" in docs/contributing/recipes.md:\n{}",
         Vec::from_iter(problems).join("\n")
     );
     Ok(())
