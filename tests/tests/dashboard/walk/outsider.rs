@@ -90,7 +90,7 @@ impl Session {
         check_eq!(response.status, 303, "signing in: {}", response.text());
         session.cookie = response.header("set-cookie").split(';').next().unwrap_or_default().to_owned();
         let page = session.send(Method::GET, "/account", [])?.text();
-        let token = hidden_value(&page, "form:token").or_else(|| hidden_value(&page, "word"));
+        let token = hidden_value(&page, "form:token");
         session.token = token.ok_or_else(|| TestError::new(format!("no form in {page}")))?;
         Ok(session)
     }
