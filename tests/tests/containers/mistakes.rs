@@ -160,9 +160,9 @@ fn confirmation_holds_only_for_what_it_showed(operator: &Operator<'_>) -> Result
     if matches!(operator.interface, Interface::Cli | Interface::Git) {
         return Ok(());
     }
-    operator
-        .rollback_after(&|| operator.arrange(&Site::protected("colleague")))?
-        .check_refused("in the meantime")?;
+    let reason =
+        if operator.interface == Interface::Http { "in the meantime" } else { "since you were asked" };
+    operator.rollback_after(&|| operator.arrange(&Site::protected("colleague")))?.check_refused(reason)?;
     operator.check_protected("colleague")
 }
 

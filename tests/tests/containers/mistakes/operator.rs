@@ -115,7 +115,8 @@ impl<'a> Operator<'a> {
                 let page = format!("/deployments/{}", self.deployments.borrow()[site.version]);
                 // Every earlier deployment has an older commit, but only the late one is meant to test that.
                 let accept = [accept, if site.is_late { &[] } else { &["older-commit"] }].concat();
-                self.press(&page, &format!("{page}/redeploy"), &[])?;
+                self.open(&page)?;
+                self.press("form[data-form=Redeploy]:has([value=plain])")?;
                 self.confirm(&accept)
             }
         }
@@ -127,7 +128,10 @@ impl<'a> Operator<'a> {
             Interface::Cli | Interface::Git => self.run(&["deploy", "--image", image], accept),
             Interface::Http => self.post("deployments", &json!({ "image": image, "accept": accept })),
             Interface::Dashboard => {
-                self.press("/deploy", "/deployments", &[("project", &self.project), ("image", image)])?;
+                let browser = self.open("/deploy")?;
+                browser.click(&format!("option[value='{}/production']", self.project))?;
+                browser.fill_input("input[name=image]", image)?;
+                self.press("form[data-form=DeployImage]")?;
                 self.confirm(accept)
             }
         }
@@ -137,7 +141,7 @@ impl<'a> Operator<'a> {
         match self.interface {
             Interface::Cli | Interface::Git => self.run(&["restart"], &[]),
             Interface::Http => self.post("restart", &json!({})),
-            Interface::Dashboard => self.press_on_overview("restart").and_then(|()| self.confirm(&[])),
+            Interface::Dashboard => self.press_on_overview("Restart").and_then(|()| self.confirm(&[])),
         }
     }
 
@@ -156,7 +160,7 @@ impl<'a> Operator<'a> {
                 self.post("rollback", &json!({ "seen": comparison["newest_deployment"] }))
             }
             Interface::Dashboard => {
-                self.press_on_overview("rollback")?;
+                self.press_on_overview("RollBack")?;
                 meanwhile()?;
                 self.confirm(&[])
             }
@@ -168,13 +172,9 @@ impl<'a> Operator<'a> {
             Interface::Cli | Interface::Git => self.run(&["stop"], accept),
             Interface::Http => self.post("stop", &json!({ "accept": accept })),
             Interface::Dashboard => {
-                let (browser, path) = (self.browser()?, format!("/projects/{}/production", self.project));
-                browser.open(&dashboard::url_at(self.cluster, 0, &format!("{path}/settings")))?;
-                self.navigate(|| browser.click_and_confirm(&format!("form[action='{path}/stop'] button")))?;
-                if browser.url()?.path() != path {
-                    return self.confirm(accept);
-                }
-                self.reply(true, browser.text("body")?)
+                self.open(&format!("{}/settings", self.overview()))?;
+                self.press("form[data-form=StopEnvironment]")?;
+                self.confirm(accept)
             }
         }
     }
@@ -187,11 +187,10 @@ impl<'a> Operator<'a> {
             }
             Interface::Http => self.post("scale", &json!({ "instances": { "web": 0 } })),
             Interface::Dashboard => {
-                let (browser, path) = (self.browser()?, format!("/projects/{}/production", self.project));
-                browser.open(&dashboard::url_at(self.cluster, 0, &path))?;
-                browser.click("details:has(form[action$=\"/scale\"]) summary")?;
+                let browser = self.open(&self.overview())?;
+                browser.click("details:has(> form[data-form=Scale]) > summary")?;
                 browser.evaluate("document.getElementsByName('instances.web')[0].value = '0'")?;
-                self.navigate(|| browser.click(&format!("form[action='{path}/scale'] button")))?;
+                self.press("form[data-form=Scale]")?;
                 self.confirm(&[])
             }
         }
@@ -261,48 +260,43 @@ impl<'a> Operator<'a> {
         Ok((response.status, response.text()))
     }
 
-    pub(super) fn browser(&self) -> Result<&Chrome> {
+    fn browser(&self) -> Result<&Chrome> {
         self.browser.as_ref().ok_or_else(|| TestError::new("this operator has no browser"))
     }
 
-    fn press_on_overview(&self, action: &str) -> Result {
-        let page = format!("/projects/{}/production", self.project);
-        self.press(&page, &format!("{page}/{action}"), &[])
+    fn overview(&self) -> String {
+        format!("/projects/{}/production", self.project)
     }
 
-    /// Submits a form of a page, and waits for the confirmation.
-    pub(super) fn press(&self, page: &str, action: &str, fields: &[(&str, &str)]) -> Result {
+    fn open(&self, page: &str) -> Result<&Chrome> {
         let browser = self.browser()?;
         browser.open(&dashboard::url_at(self.cluster, 0, page))?;
-        for (name, value) in fields {
-            browser.fill_input(&format!("input[name={name}]"), value)?;
-        }
-        browser.click(&format!("form[action='{action}'] button"))?;
+        Ok(browser)
+    }
+
+    fn press_on_overview(&self, form: &str) -> Result {
+        self.open(&self.overview())?;
+        self.press(&format!("form[data-form={form}]"))
+    }
+
+    /// Submits the form that matches `selector`, and waits for its question.
+    fn press(&self, selector: &str) -> Result {
+        let browser = self.browser()?;
+        browser.navigate(DEPLOY_TIMEOUT, || browser.click(&format!("{selector} button")))?;
         browser.await_text("body", "No, go back")
     }
 
-    /// Confirms the open comparison, without the browser's own check of the boxes.
-    pub(super) fn confirm(&self, accept: &[&str]) -> Result<Reply> {
+    /// Confirms the open question, without the browser's own check of the boxes.
+    fn confirm(&self, accept: &[&str]) -> Result<Reply> {
         let browser = self.browser()?;
         let shown = browser.text("body")?;
         browser.evaluate(&format!(
-            "document.forms[0].noValidate = true;
-             for (const name of {}) document.getElementsByName('accept.' + name)[0]?.click();",
+            "document.querySelector('#question').noValidate = true;
+             for (const box of document.getElementsByName('form:accept')) box.checked = {}.includes(box.value);",
             json!(accept)
         ))?;
-        let question = browser.url()?;
-        self.navigate(|| browser.click("form button"))?;
-        self.reply(browser.url()? != question, shown + &browser.text("body")?)
-    }
-
-    /// Waits for the page that `click` leads to.
-    pub(super) fn navigate(&self, click: impl FnOnce() -> Result) -> Result {
-        let browser = self.browser()?;
-        browser.evaluate("window.isOld = true")?;
-        click()?;
-        let is_loaded = "return !window.isOld && document.readyState == 'complete'";
-        wait::until("the answer", DEPLOY_TIMEOUT, || {
-            browser.evaluate(is_loaded).is_ok_and(|value| value == true)
-        })
+        browser.navigate(DEPLOY_TIMEOUT, || browser.click("#question button"))?;
+        let is_done = browser.evaluate("return !!document.querySelector('#result.done')")? == true;
+        self.reply(is_done, shown + &browser.text("body")?)
     }
 }
