@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use crate::registry::{ARCHITECTURE, Registry};
-use crate::support::{Fixture, image_id};
+use crate::support::Fixture;
 
 /// Returns the server's address, and the number of its connections.
 async fn serve() -> (String, Arc<AtomicUsize>) {
@@ -102,9 +102,12 @@ async fn preview_is_built_from_the_checked_base_image() {
     let mut fixture = Fixture::new().await;
     let name = tag_base(&mut fixture, "copies", "FROM scratch\nCOPY tool /\nONBUILD COPY Dockerfile /").await;
     // The engine would refuse the empty name in the unused stage, so this builds only in its rewritten form.
-    let dockerfile = format!("ARG BASE={name}\nFROM $UNSET AS unused\nFROM $BASE");
-    let image = build(&fixture, &dockerfile, true).await.expect("built");
-    assert_eq!(fixture.layers(image_id(&image)).await.len(), 2);
+    let dockerfile = format!(
+        "ARG BASE={name}\nFROM $UNSET AS unused\nFROM $BASE\nRUN [\"/tool\", \"print\", \"/Dockerfile\"]"
+    );
+    build(&fixture, &dockerfile, true).await.expect("built");
+    let log = fixture.build_log(1).await;
+    assert!(log.iter().any(|line| line.contains("FROM scratch AS unused")), "{log:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -213,7 +216,7 @@ async fn tag_base(fixture: &mut Fixture, prefix: &str, dockerfile: &str) -> Stri
     let base = build(fixture, dockerfile, false).await.expect("built");
     let name = format!("{prefix}-{}", fixture.cluster);
     let options = TagImageOptions { repo: Some(name.clone()), tag: Some("latest".to_owned()) };
-    fixture.docker.tag_image(image_id(&base), Some(options)).await.expect("tagged");
+    fixture.docker.tag_image(&fixture.images.tag_for(&base.digest), Some(options)).await.expect("tagged");
     fixture.foreign_images.push(name.clone());
     name
 }
