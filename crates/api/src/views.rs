@@ -114,6 +114,13 @@ impl<'a> ViewBuilder<'a> {
             smoke_test_failed: Some(matches!(d.cause.as_deref(), Some(Cause::SmokeTest { .. }))),
             promotable: can_keep(self.state, d),
             serves_again: d.phase == Phase::RolledBack && env.is_some_and(|e| e.current == Some(d.to)),
+            position: d.position(),
+            chosen_release: match d.kind {
+                DeploymentKind::Deploy => None,
+                DeploymentKind::Rollback { target } => {
+                    self.state.deployments.get(&target).map(|chosen| chosen.to.0).filter(|id| *id != d.to.0)
+                }
+            },
         }
     }
 

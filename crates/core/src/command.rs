@@ -178,13 +178,19 @@ pub enum Command {
     /// Cancels a deployment. A queued one ends immediately; a running one is rolled back.
     Cancel {
         deployment: DeploymentId,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Pauses a deployment indefinitely after its current step.
     Pause {
         deployment: DeploymentId,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     Resume {
         deployment: DeploymentId,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Skips the rest of the pause after a deployment's current step, and resumes the deployment. If all
     /// steps are done, it ends the deployment's watch period or the release's probation instead.
@@ -192,6 +198,8 @@ pub enum Command {
         deployment: DeploymentId,
         /// Also skip the wait times of all later steps.
         all: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Basis>,
     },
     /// Changes the desired number of instances.
     Scale {

@@ -5,7 +5,7 @@ use temps_core::model::Phase;
 use temps_core::text;
 use temps_wire::proto::{Deployment, DeploymentDetail};
 use temps_wire::wording::failure::{self, Failure};
-use temps_wire::wording::timings;
+use temps_wire::wording::{releases, timings};
 
 use crate::screen::{Screen, escape};
 
@@ -64,10 +64,10 @@ fn format_title(d: &Deployment) -> String {
 /// Formats where and how soon the release went live, such as `r7 is live at https://example.com/ after 26s`.
 #[must_use]
 pub fn format_live(detail: &DeploymentDetail, urls: Option<&str>) -> String {
-    let release = detail.deployment.as_ref().map_or(0, |d| d.release);
+    let release = detail.deployment.as_ref().map(releases::name).unwrap_or_default();
     let place = urls.map(|urls| format!(" at {urls}")).unwrap_or_default();
     let time = timings::live_after_ms(detail).map(|ms| format!(" after {}", text::duration(ms)));
-    format!("r{release} is live{place}{}", time.unwrap_or_default())
+    format!("{release} is live{place}{}", time.unwrap_or_default())
 }
 
 fn format_success(detail: &DeploymentDetail, d: &Deployment) -> String {

@@ -178,7 +178,7 @@ async fn drain_timeout_cuts_and_counts_connections() {
     assert_eq!(cluster.wait_until_finished(second_deployment).await.phase, Phase::Succeeded);
     let lines = cluster.timeline(second_deployment);
     assert!(
-        lines.iter().any(|l| l.starts_with("Drain timeout expired, 3 connections aborted; ")),
+        lines.iter().any(|l| l.starts_with("Drain timeout expired with 3 connections still open; ")),
         "{lines:?}"
     );
     assert!(!lines.iter().any(|l| l.starts_with("All connections drained")), "{lines:?}");

@@ -12,7 +12,7 @@ pub(crate) mod watch;
 
 use std::cmp::Reverse;
 
-use temps_core::command::{Command, Outcome};
+use temps_core::command::Command;
 use temps_core::model::{
     ClusterState, Deployment, DeploymentId, EnvironmentStatus, EventGroup, Instance, RotatedSecrets,
 };
@@ -123,7 +123,8 @@ pub(crate) async fn cancel(
     request: CancelRequest,
 ) -> ApiResult<Accepted> {
     let deployment = DeploymentId(request.deployment);
-    propose_control_command(context, &caller, deployment, Command::Cancel { deployment }).await
+    let command = Command::Cancel { deployment, basis: None };
+    propose_control_command(context, &caller, deployment, request.seen, command).await
 }
 
 pub(crate) async fn pause(
@@ -132,7 +133,8 @@ pub(crate) async fn pause(
     request: PauseRequest,
 ) -> ApiResult<Accepted> {
     let deployment = DeploymentId(request.deployment);
-    propose_control_command(context, &caller, deployment, Command::Pause { deployment }).await
+    let command = Command::Pause { deployment, basis: None };
+    propose_control_command(context, &caller, deployment, request.seen, command).await
 }
 
 pub(crate) async fn resume(
@@ -141,7 +143,8 @@ pub(crate) async fn resume(
     request: ResumeRequest,
 ) -> ApiResult<Accepted> {
     let deployment = DeploymentId(request.deployment);
-    propose_control_command(context, &caller, deployment, Command::Resume { deployment }).await
+    let command = Command::Resume { deployment, basis: None };
+    propose_control_command(context, &caller, deployment, request.seen, command).await
 }
 
 pub(crate) async fn promote(
@@ -150,18 +153,28 @@ pub(crate) async fn promote(
     request: PromoteRequest,
 ) -> ApiResult<Accepted> {
     let deployment = DeploymentId(request.deployment);
-    propose_control_command(context, &caller, deployment, Command::Promote { deployment, all: request.all })
-        .await
+    let command = Command::Promote { deployment, all: request.all, basis: None };
+    propose_control_command(context, &caller, deployment, request.seen, command).await
 }
 
-/// Proposes a command that controls a deployment in progress.
+/// Proposes a command that controls a deployment, unless the deployment has left the position `seen`. The command's
+/// basis extends this check to the moment when the command is applied.
 async fn propose_control_command(
     context: &ApiContext,
     caller: &Caller,
     deployment: DeploymentId,
+    seen: Option<String>,
     command: Command,
 ) -> ApiResult<Accepted> {
-    let receipt = context.propose(caller, command).await?;
-    let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
+    let check = |state: &ClusterState| {
+        let position = state.deployments.get(&deployment).map(Deployment::position);
+        match seen.as_ref().zip(position) {
+            Some((seen, position)) if *seen != position => Err(Status::already_exists(format!(
+                "deployment {deployment} has moved on in the meantime, so nothing was changed; check its state and try again"
+            ))),
+            _ => Ok(command.clone()),
+        }
+    };
+    let no_change = super::merge::propose(context, caller, check).await?;
     Ok(Accepted { deployment: deployment.0, no_change, ..Accepted::default() })
 }

@@ -69,7 +69,7 @@ async fn reads_log_from_builder_node() {
         // Following the log of a finished build returns the stored log and closes the stream.
         finish_build(&cluster, id, node).await;
         assert_eq!(remaining_lines(open_log(&cluster, id, true, 0).await.unwrap()).await, expected);
-        cluster.write(Command::Cancel { deployment: id }).await;
+        cluster.write(Command::Cancel { deployment: id, basis: None }).await;
         cluster
             .apply_plan(vec![Action::End { deployment: id, phase: temps_core::model::Phase::Cancelled }])
             .await;

@@ -91,12 +91,14 @@ async fn invalid_requests_get_descriptive_errors() {
         matches!(invalid_name_call.await, Err(ClientError::Invalid { message }) if message.contains("No Name"))
     );
 
-    let cancel_call = client.call(|mut api| async move { api.cancel(CancelRequest { deployment: 9 }).await });
+    let cancel_call =
+        client.call(|mut api| async move { api.cancel(CancelRequest { deployment: 9, seen: None }).await });
     assert_eq!(
         cancel_call.await,
         Err(ClientError::NotFound { message: "there is no deployment #9".to_owned() })
     );
-    let pause_call = client.call(|mut api| async move { api.pause(PauseRequest { deployment: 9 }).await });
+    let pause_call =
+        client.call(|mut api| async move { api.pause(PauseRequest { deployment: 9, seen: None }).await });
     assert_eq!(
         pause_call.await,
         Err(ClientError::NotFound { message: "there is no deployment #9".to_owned() })

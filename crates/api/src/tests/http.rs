@@ -301,7 +301,7 @@ async fn uploads_and_deploys_bundle_over_http() {
 async fn event_stream_resumes_from_last_event_id() {
     let cluster = Cluster::start(1).await;
     let number = deploy(&cluster.client(), "v1").await;
-    cluster.write(Command::Cancel { deployment: DeploymentId(number) }).await;
+    cluster.write(Command::Cancel { deployment: DeploymentId(number), basis: None }).await;
     let path = format!("/api/v1/deployments/{number}/events");
     let response = send_as_admin(&cluster, "GET", &path, None).await;
     assert_eq!((response.status, response.content_type.as_str()), (200, "text/event-stream"));

@@ -18,7 +18,7 @@ async fn watch_yields_each_event_once_and_ends_with_deployment() {
 
     // Unrelated log entries wake the watcher but produce no events.
     cluster.write(Command::CreateProject { name: "other".to_owned() }).await;
-    cluster.write(Command::Cancel { deployment: DeploymentId(number) }).await;
+    cluster.write(Command::Cancel { deployment: DeploymentId(number), basis: None }).await;
     let last_event = timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
     assert_eq!((last_event.kind.as_str(), last_event.text.as_str()), ("ended", "Cancelled."));
     assert!(timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().is_none());
@@ -40,7 +40,7 @@ async fn watch_resumes_on_another_node() {
     let first_event = timeout(HANG_TIMEOUT, event_stream.next()).await.unwrap().unwrap().unwrap();
     assert_eq!(first_event.kind, "accepted");
     cluster.nodes[0].stop().await;
-    cluster.write(Command::Cancel { deployment: DeploymentId(number) }).await;
+    cluster.write(Command::Cancel { deployment: DeploymentId(number), basis: None }).await;
     let remaining_events: Vec<_> = timeout(HANG_TIMEOUT, event_stream.collect()).await.unwrap();
     let kinds: Vec<_> = remaining_events.into_iter().map(|event| event.unwrap().kind).collect();
     assert_eq!(kinds, ["ended"]);

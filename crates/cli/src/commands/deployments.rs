@@ -21,7 +21,7 @@ use temps_core::version::FORMAT_0_17;
 use temps_deploy::outcome::describe_override;
 use temps_wire::client::Api;
 use temps_wire::proto::{Deployment, ListDeploymentsRequest};
-use temps_wire::wording::{commit, responses, timings};
+use temps_wire::wording::{commit, releases, responses, timings};
 
 use super::project_argument::WithProject;
 use super::{Console, parse_deployment_number, parse_duration, versions};
@@ -297,8 +297,8 @@ fn render_details(d: &Deployment, created_at: &str) -> String {
     let change = match d.from_release {
         // A release becomes current only when its watch period ends.
         Some(previous) if previous == d.release => format!("Restores  r{previous}"),
-        Some(previous) => format!("Replaces  r{previous} with r{}", d.release),
-        None => format!("Replaces  no release with r{}", d.release),
+        Some(previous) => format!("Replaces  r{previous} with {}", releases::name(d)),
+        None => format!("Replaces  no release with {}", releases::name(d)),
     };
     let rollback_text = if d.rollback_target { "yes" } else { "no" };
     let mut lines = vec![

@@ -160,10 +160,10 @@ impl ApplyContext<'_> {
                 let outcome = self.redeploy(*deployment)?;
                 Ok(if *no_rollback { self.turn_off_rollback(outcome) } else { outcome })
             }
-            Command::Cancel { deployment } => self.cancel(*deployment),
-            Command::Pause { deployment } => self.pause(*deployment),
-            Command::Resume { deployment } => self.resume(*deployment),
-            Command::Promote { deployment, all } => self.promote(*deployment, *all),
+            Command::Cancel { deployment, .. } => self.cancel(*deployment),
+            Command::Pause { deployment, .. } => self.pause(*deployment),
+            Command::Resume { deployment, .. } => self.resume(*deployment),
+            Command::Promote { deployment, all, .. } => self.promote(*deployment, *all),
             Command::Scale { project, environment, instances } => self.scale(project, environment, instances),
             Command::Lifecycle(request) => self.apply_lifecycle(request),
             Command::Problems(command) => self.apply_problems(command),

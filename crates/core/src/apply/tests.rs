@@ -258,14 +258,14 @@ fn new_deployment_supersedes_queued_and_waits_for_running() {
 fn cancel_accepts_only_unfinished_deployments() {
     let mut cluster = Cluster::new();
     let finished_id = cluster.succeed(deploy('a', spec()));
-    let reason = cluster.write_err(Command::Cancel { deployment: finished_id });
+    let reason = cluster.write_err(Command::Cancel { deployment: finished_id, basis: None });
     assert!(reason.contains("has ended (succeeded)") && reason.contains("rollback"), "{reason}");
     let Resource::Deployment(running_id) = cluster.write_ok(deploy('b', spec())) else { panic!() };
     cluster.apply_action(Action::Begin { deployment: running_id });
-    cluster.write_ok(Command::Cancel { deployment: running_id });
+    cluster.write_ok(Command::Cancel { deployment: running_id, basis: None });
     assert_eq!(cluster.state.deployments[&running_id].cancelled_by.as_deref(), Some("ann"));
     assert_eq!(
-        cluster.write_err(Command::Cancel { deployment: DeploymentId(99) }),
+        cluster.write_err(Command::Cancel { deployment: DeploymentId(99), basis: None }),
         "there is no deployment #99"
     );
 }

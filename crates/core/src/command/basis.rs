@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Access, AddressCommand, Command, NewRepository, RepositoryCommand};
-use crate::model::{ClusterState, DeploymentId, Environment, EnvironmentId, ReleaseId, Repository};
+use crate::model::{
+    ClusterState, Deployment, DeploymentId, Environment, EnvironmentId, ReleaseId, Repository,
+};
 
 /// What the node that proposed a command had seen. If that has changed, the command is rejected as stale, and the
 /// node checks the request again.
@@ -24,7 +26,8 @@ pub enum Basis {
     /// so that the audit log has it.
     Revision(u64),
     /// A fingerprint of the settings that the command replaces, and from which it has copied the fields that
-    /// the request left out.
+    /// the request left out. For a command that controls a deployment, a fingerprint of its
+    /// [position](Deployment::position).
     Record(u64),
 }
 
@@ -48,6 +51,10 @@ impl Command {
         let record = self.record_fingerprint(state).filter(|_| state.format().merges_records());
         if let Self::SetAcme { basis, .. }
         | Self::SetMaintenance { basis, .. }
+        | Self::Cancel { basis, .. }
+        | Self::Pause { basis, .. }
+        | Self::Resume { basis, .. }
+        | Self::Promote { basis, .. }
         | Self::Access(Access::UpdateUser { basis, .. })
         | Self::Addresses(AddressCommand::Add { basis, .. })
         | Self::Repositories(RepositoryCommand::Connect(NewRepository { basis, .. })) = &mut self
@@ -64,6 +71,10 @@ impl Command {
         | Self::Restart { basis, .. }
         | Self::SetAcme { basis, .. }
         | Self::SetMaintenance { basis, .. }
+        | Self::Cancel { basis, .. }
+        | Self::Pause { basis, .. }
+        | Self::Resume { basis, .. }
+        | Self::Promote { basis, .. }
         | Self::Access(Access::UpdateUser { basis, .. })
         | Self::Addresses(AddressCommand::Add { basis, .. })
         | Self::Repositories(RepositoryCommand::Connect(NewRepository { basis, .. })) = self
@@ -99,6 +110,12 @@ impl Command {
             // Each connection has a different ciphertext.
             let repository = state.project(&new.project).and_then(|p| state.repositories.get(&p.id));
             serde_json::to_string(&repository.map(|repository| &repository.secret))
+        } else if let Self::Cancel { deployment, .. }
+        | Self::Pause { deployment, .. }
+        | Self::Resume { deployment, .. }
+        | Self::Promote { deployment, .. } = self
+        {
+            serde_json::to_string(&state.deployments.get(deployment).map(Deployment::position))
         } else {
             return None;
         };

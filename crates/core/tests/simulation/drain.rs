@@ -114,7 +114,7 @@ fn waiting_or_paused_deployment_does_not_block_drain() {
         let Ok(Resource::Deployment(deployment)) = receipt.result() else { panic!("{receipt:?}") };
         world.tick();
         if paused {
-            world.write(Command::Pause { deployment }).result().unwrap();
+            world.write(Command::Pause { deployment, basis: None }).result().unwrap();
         }
         for _ in 0..200 {
             world.tick();

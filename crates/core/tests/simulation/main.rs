@@ -221,16 +221,16 @@ fn random_action(world: &mut World) {
         }
         5 => {
             if let Some(deployment) = world.state.deployments.last().map(|d| d.id) {
-                world.write(Command::Cancel { deployment });
+                world.write(Command::Cancel { deployment, basis: None });
             }
         }
         90..93 => {
             if let Some(deployment) = world.state.deployments.last().map(|d| d.id) {
                 let skip_all_holds = world.rng.random_bool(0.5);
                 let command = match world.rng.random_range(0..4) {
-                    0 => Command::Pause { deployment },
-                    1 => Command::Promote { deployment, all: skip_all_holds },
-                    _ => Command::Resume { deployment },
+                    0 => Command::Pause { deployment, basis: None },
+                    1 => Command::Promote { deployment, all: skip_all_holds, basis: None },
+                    _ => Command::Resume { deployment, basis: None },
                 };
                 world.write(command);
             }

@@ -271,7 +271,7 @@ fn every_kind_of_rollback_keeps_access_data_and_domains() {
         |world| _ = world.watch(with(protect), Behaviour::Crashes(4_000)),
         |world| {
             let deployment = world.watch(with(protect), Behaviour::Good);
-            world.write(Command::Cancel { deployment });
+            world.write(Command::Cancel { deployment, basis: None });
             // The planner has not yet begun the rollback.
             assert_eq!(world.harms_of(with(|_| {})).len(), 3);
         },

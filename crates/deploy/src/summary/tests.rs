@@ -56,6 +56,16 @@ fn success_summary_includes_duration_and_traffic() {
 }
 
 #[test]
+fn rollback_names_the_release_that_was_chosen() {
+    let rollback =
+        Deployment { kind: "rollback".to_owned(), chosen_release: Some(4), ..deployment("succeeded") };
+    assert_eq!(
+        render(&DeploymentDetail { deployment: Some(rollback), ..DeploymentDetail::default() }),
+        "Rollback #42 of my-app (production) succeeded: r4 (copied as r7) is live after 31s."
+    );
+}
+
+#[test]
 fn failure_summary_includes_reason_instance_and_log() {
     let failed_deployment = Deployment {
         reason: "i7 on n2 ended before it was healthy (exit code 1)".to_owned(),

@@ -10,6 +10,8 @@ pub mod failure_log;
 pub mod harms;
 pub mod jobs;
 pub mod machine;
+pub mod receipt;
+pub mod releases;
 pub mod responses;
 pub mod timings;
 pub mod usage;

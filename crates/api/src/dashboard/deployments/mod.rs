@@ -332,9 +332,9 @@ pub(super) async fn handle_action(
 ) -> PageResult {
     let (caller, path) = (form.session.caller, format!("/deployments/{deployment}/{action}"));
     let response = match action.as_str() {
-        "cancel" => Operations::cancel(&context, caller, CancelRequest { deployment }).await?,
-        "pause" => Operations::pause(&context, caller, PauseRequest { deployment }).await?,
-        "resume" => Operations::resume(&context, caller, ResumeRequest { deployment }).await?,
+        "cancel" => Operations::cancel(&context, caller, CancelRequest { deployment, seen: None }).await?,
+        "pause" => Operations::pause(&context, caller, PauseRequest { deployment, seen: None }).await?,
+        "resume" => Operations::resume(&context, caller, ResumeRequest { deployment, seen: None }).await?,
         "redeploy" => {
             let [rebuild, no_rollback] = ["rebuild", "no_rollback"].map(|name| form.fields.is_set(name));
             let request = RedeployRequest { deployment, rebuild, no_rollback, ..RedeployRequest::default() };
@@ -342,7 +342,7 @@ pub(super) async fn handle_action(
         }
         "promote" => {
             let all = form.fields.is_set("all");
-            Operations::promote(&context, caller, PromoteRequest { deployment, all }).await?
+            Operations::promote(&context, caller, PromoteRequest { deployment, all, seen: None }).await?
         }
         "rollback" => {
             let get_request = GetDeploymentRequest { number: deployment };

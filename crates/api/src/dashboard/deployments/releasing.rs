@@ -74,7 +74,7 @@ impl Action for Restart {
     }
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
-        let request = RestartRequest { accept: answer.accept, ..self.request() };
+        let request = RestartRequest { accept: answer.accept, seen: answer.seen, ..self.request() };
         let accepted = Operations::restart(&session.context, session.caller.clone(), request).await?;
         Ok(started(&accepted, &format!("restart {}", self.target)))
     }

@@ -222,7 +222,7 @@ fn from_rollback(request: RollbackRequest) -> ApiResult<Request> {
 
 fn from_restart(request: RestartRequest) -> ApiResult<Request> {
     let intent = Intent::Restart { no_rollback: request.no_rollback };
-    new_request((request.project, request.environment), intent, request.accept, None)
+    new_request((request.project, request.environment), intent, request.accept, request.seen)
 }
 
 async fn from_redeploy(context: &ApiContext, request: RedeployRequest) -> ApiResult<Request> {

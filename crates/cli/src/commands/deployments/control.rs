@@ -46,8 +46,8 @@ pub(super) async fn cancel(
     console
         .screen
         .confirm(&format!("Cancel deployment {name} and roll back to the previous release?"), confirm_mode)?;
-    let request = CancelRequest { deployment: number };
-    let response = client.call(|mut api| async move { api.cancel(request).await }).await?;
+    let request = CancelRequest { deployment: number, seen: None };
+    let response = client.send(&request, Api::cancel).await?;
     if console.screen.is_json() {
         let number = response.deployment;
         console.screen.print_json(&json!({ "deployment": number, "cancelling": !response.no_change }))?;
@@ -76,9 +76,9 @@ pub(super) async fn send(
     let (deployment, name) = (args.number, args.find(console).await?.0);
     let call = |mut api: Api| async move {
         match action {
-            Action::Pause => api.pause(PauseRequest { deployment }).await,
-            Action::Resume => api.resume(ResumeRequest { deployment }).await,
-            Action::Promote { all } => api.promote(PromoteRequest { deployment, all }).await,
+            Action::Pause => api.pause(PauseRequest { deployment, seen: None }).await,
+            Action::Resume => api.resume(ResumeRequest { deployment, seen: None }).await,
+            Action::Promote { all } => api.promote(PromoteRequest { deployment, all, seen: None }).await,
         }
     };
     let client = console.client()?;

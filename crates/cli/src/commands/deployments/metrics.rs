@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use temps_core::model::format_percent;
 use temps_core::text;
 use temps_wire::proto::{DeploymentMetrics, GetMetricsRequest, MetricsReceipt, ReleaseMetrics};
+use temps_wire::wording::receipt;
 use temps_wire::wording::responses::{describe_failures, failed_share};
 use temps_wire::wording::timings::format_stages;
 
@@ -158,8 +159,9 @@ fn render_table(m: &DeploymentMetrics) -> String {
 
 fn render_receipt(r: &MetricsReceipt) -> Vec<String> {
     let mut lines = vec![format!("Receipt: {} requests", r.requests)];
+    lines.push(format!("  handled by instances: {}", receipt::handled(r)));
     for served in &r.served {
-        lines.push(format!("  r{} on {}: {}", served.release, escape(&served.node), served.requests));
+        lines.push(format!("    r{} on {}: {}", served.release, escape(&served.node), served.requests));
     }
     lines.push(format!(
         "  failed: {}",
@@ -172,6 +174,7 @@ fn render_receipt(r: &MetricsReceipt) -> Vec<String> {
     ));
     lines.push(format!("  404 responses for pages that the previous release served: {}", r.pages_missed));
     lines.push(format!("  event streams and WebSockets closed: {}", r.sockets_closed));
+    lines.extend(receipt::difference(r).map(|sentence| format!("{sentence}.")));
     lines
 }
 
@@ -239,12 +242,14 @@ during     r3       200       1       0.5%        6    5ms  30ms  1.5s
 after      -
 
 Receipt: 290 requests
-  r3 on n\\x1b1: 200
+  handled by instances: 200
+    r3 on n\\x1b1: 200
   failed: 1 5xx from the application, 0 reset by the application, 0 refused, 0 cut off, 0 with no instance available
   caused by the platform: 0
   assets: 9 served from other releases, 2 not found
   404 responses for pages that the previous release served: 3
-  event streams and WebSockets closed: 4"
+  event streams and WebSockets closed: 4
+The totals differ because a request that reaches no instance, or that is cut off, is not handled, or because the nodes began counting at different moments."
         );
     }
 

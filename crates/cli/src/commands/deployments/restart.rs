@@ -58,6 +58,7 @@ pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArg
         rebuild: args.repeat.rebuild,
         no_rollback,
         accept: args.repeat.accept.accept,
+        seen: None,
     };
     let review =
         Review::show(&mut console.screen, client.send(&request, Api::compare_restart).await, AcceptBy::Flag)?;

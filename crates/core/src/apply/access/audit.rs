@@ -225,9 +225,9 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             }
             None => deployment_action(state, "redeploy", *deployment),
         },
-        Command::Cancel { deployment } => deployment_action(state, "deployment cancel", *deployment),
-        Command::Pause { deployment } => deployment_action(state, "deployment pause", *deployment),
-        Command::Resume { deployment } => deployment_action(state, "deployment resume", *deployment),
+        Command::Cancel { deployment, .. } => deployment_action(state, "deployment cancel", *deployment),
+        Command::Pause { deployment, .. } => deployment_action(state, "deployment pause", *deployment),
+        Command::Resume { deployment, .. } => deployment_action(state, "deployment resume", *deployment),
         Command::Promote { deployment, .. } => deployment_action(state, "deployment promote", *deployment),
         Command::Scale { project, environment, instances } => {
             let counts: Vec<_> = instances.iter().map(|(process, n)| format!("{process}={n}")).collect();

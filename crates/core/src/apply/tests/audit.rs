@@ -79,11 +79,13 @@ fn records_each_requested_change_once() {
         "plans, reports and repeated joins are not audited"
     );
 
-    cluster
-        .write_as(&format_actor("anna", Some("192.0.2.7")), Command::Cancel { deployment: DeploymentId(1) });
+    cluster.write_as(
+        &format_actor("anna", Some("192.0.2.7")),
+        Command::Cancel { deployment: DeploymentId(1), basis: None },
+    );
     assert_eq!(cluster.newest_audit_line(), "person anna 192.0.2.7 | deployment cancel | shop | #1 | done");
     assert_eq!(cluster.state.deployments[&DeploymentId(1)].cancelled_by.as_deref(), Some("anna"));
-    cluster.write_as("anna", Command::Cancel { deployment: DeploymentId(7) });
+    cluster.write_as("anna", Command::Cancel { deployment: DeploymentId(7), basis: None });
     assert_eq!(
         cluster.newest_audit_line(),
         "person anna - | deployment cancel | - | #7 | refusedthere is no deployment #7"

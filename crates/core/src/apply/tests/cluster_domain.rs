@@ -152,7 +152,7 @@ fn address_of_cancelled_first_deployment_does_not_return() {
     cluster.create_projects(&["bank"]);
     cluster.write_ok(deploy_to("shop", "production"));
     cluster.write_ok(set("new.test"));
-    cluster.write_ok(Command::Cancel { deployment: DeploymentId(1) });
+    cluster.write_ok(Command::Cancel { deployment: DeploymentId(1), basis: None });
     cluster.write_ok(add_domain("bank", "shop.localhost"));
     assert!(cluster.write_err(set("localhost")).contains("belongs to bank"));
     cluster.succeed(deploy_to("shop", "production"));
@@ -193,7 +193,7 @@ fn change_needs_all_nodes_upgraded() {
 fn first_deployment_does_not_take_an_address_that_was_claimed_meanwhile() {
     let mut cluster = Cluster::new();
     cluster.write_ok(deploy_to("shop", "api"));
-    cluster.write_ok(Command::Cancel { deployment: DeploymentId(1) });
+    cluster.write_ok(Command::Cancel { deployment: DeploymentId(1), basis: None });
     cluster.succeed(deploy_to("shop-api", "production"));
     cluster.succeed(deploy_to("shop", "api"));
     let owners = |host: &str| names(&cluster.state)[host].keys().map(|id| id.0).collect::<Vec<_>>();

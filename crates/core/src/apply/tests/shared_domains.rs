@@ -113,7 +113,7 @@ fn failed_first_deployment_does_not_give_an_added_domain_the_root_path() {
     assert_refused(&mut cluster, "ann", deploy_route("shop", HOST, "/"), "belongs to project \"api\"");
     let Resource::Deployment(deployment) = cluster.write_ok(deploy_prefix("api", "/api")) else { panic!() };
     cluster.succeed(deploy_route("shop", HOST, "/"));
-    cluster.write_ok(Command::Cancel { deployment });
+    cluster.write_ok(Command::Cancel { deployment, basis: None });
 
     assert_refused(&mut cluster, "ann", deploy_prefix("api", "/"), "belongs to project \"shop\"");
     assert_refused(&mut cluster, "api-ci", deploy_prefix("api", "/login"), "a deployer of both");

@@ -337,6 +337,16 @@ impl Deployment {
         }
     }
 
+    /// Returns a text that changes whenever cancelling, pausing, resuming or promoting gets another meaning: with
+    /// the phase, with each traffic step, and with a pause. It stays the same while instances are merely replaced.
+    #[must_use]
+    pub fn position(&self) -> String {
+        let passed = self.progress.values().flat_map(|p| p.steps.iter().take(p.current_step));
+        let traffic_steps = passed.filter(|step| step.weight.is_some()).count();
+        let pause = if self.paused_by.is_some() { "-paused" } else { "" };
+        format!("{}-{traffic_steps}{pause}", self.phase.as_str())
+    }
+
     /// Returns the process that is in a weighted traffic step, if any. The other processes wait for it to
     /// finish.
     #[must_use]

@@ -186,7 +186,8 @@ pub enum EventKind {
         instance: InstanceId,
         node: NodeId,
     },
-    /// The drain timeout expired, and the remaining requests were aborted.
+    /// The drain timeout expired with requests in flight. Not all of them need to fail: the instance may finish
+    /// them while it stops, and an edge may retry them.
     DrainTimedOut {
         instance: InstanceId,
         node: NodeId,

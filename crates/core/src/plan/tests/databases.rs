@@ -456,7 +456,7 @@ fn extension_is_dropped_with_its_build() {
     };
     cluster.write(update("postgis"));
     cluster.plan();
-    cluster.write(Command::Cancel { deployment: cluster.state.deployments.last().unwrap().id });
+    cluster.write(Command::Cancel { deployment: cluster.state.deployments.last().unwrap().id, basis: None });
     cluster.advance(0);
     cluster.write(update("vector"));
     cluster.build_everywhere('e');

@@ -250,14 +250,14 @@ fn rehearsals_on_one_database_take_turns() {
 fn pause_during_the_rehearsal_holds_the_command() {
     let mut cluster = with_current_database().migrate(rehearsed());
     let deployment = cluster.migration().id;
-    cluster.write(Command::Pause { deployment });
+    cluster.write(Command::Pause { deployment, basis: None });
     cluster.primary_reports(Ready);
     cluster.command_exits(0);
     cluster.primary_reports(Passed);
     cluster.primary_reports(Guarded);
     cluster.advance(700_000);
     assert_eq!(cluster.migration().command_instance, None);
-    cluster.write(Command::Resume { deployment });
+    cluster.write(Command::Resume { deployment, basis: None });
     cluster.advance(1_000);
     assert!(cluster.migration().command_instance.is_some() && cluster.migration().cause.is_none());
 }

@@ -37,7 +37,7 @@ fn image_keeps_its_age_until_it_is_rebuilt() {
         cluster.state.image_built_at(cluster.state.releases.values().next_back().unwrap())
     };
     let cancel = |cluster: &mut Cluster| {
-        cluster.write(Command::Cancel { deployment: newest(cluster) });
+        cluster.write(Command::Cancel { deployment: newest(cluster), basis: None });
         cluster.plan();
         cluster.now += 10;
     };
@@ -104,7 +104,7 @@ fn deployment_builds_only_if_an_input_of_the_image_has_changed() {
         cluster.deploy_with(source.clone(), spec.clone());
         cluster.plan();
         cluster.report_built(1, '1');
-        cluster.write(Command::Cancel { deployment: DeploymentId(1) });
+        cluster.write(Command::Cancel { deployment: DeploymentId(1), basis: None });
         cluster.plan();
 
         let Source::Build { options, .. } = &mut source else { panic!() };

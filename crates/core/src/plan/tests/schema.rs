@@ -119,7 +119,7 @@ fn contracting_migration_runs_after_old_release_is_gone() {
     cluster.now += 120_000;
     assert_eq!(cluster.plan(), ["release command on n2"]);
     let mut cancelled = Cluster { state: cluster.state.clone(), ..cluster };
-    cancelled.write(Command::Cancel { deployment: DeploymentId(3) });
+    cancelled.write(Command::Cancel { deployment: DeploymentId(3), basis: None });
     assert_eq!(
         cancelled.plan(),
         [format!("stop i{}", cluster.state.last_ids.instance)],

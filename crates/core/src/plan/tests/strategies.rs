@@ -280,7 +280,7 @@ fn workers_roll_out_after_canary_completes() {
     cluster.plan();
     cluster.ack_routing_tables();
     cluster.plan();
-    cluster.write(Command::Promote { deployment: SECOND_DEPLOY, all: true });
+    cluster.write(Command::Promote { deployment: SECOND_DEPLOY, all: true, basis: None });
     cluster.plan();
     assert_eq!(new_process_names(&cluster), ["web"], "the old instance is still serving");
     cluster.drain_and_remove(1);
@@ -314,7 +314,7 @@ fn paused_deployment_finishes_step_and_waits_indefinitely() {
     let mut cluster = with_first_release();
     cluster.deploy('b');
     cluster.plan();
-    cluster.write(Command::Pause { deployment: SECOND_DEPLOY });
+    cluster.write(Command::Pause { deployment: SECOND_DEPLOY, basis: None });
     cluster.report_ready(4);
     cluster.plan();
     cluster.ack_routing_tables();
@@ -323,7 +323,7 @@ fn paused_deployment_finishes_step_and_waits_indefinitely() {
     cluster.now += 7 * 86_400_000;
     assert_eq!(cluster.plan(), [""; 0]);
     assert_eq!((cluster.serving_ids(), cluster.phase_of(SECOND_DEPLOY)), (vec![2, 3, 4], Phase::Stepping));
-    cluster.write(Command::Resume { deployment: SECOND_DEPLOY });
+    cluster.write(Command::Resume { deployment: SECOND_DEPLOY, basis: None });
     assert_eq!(cluster.plan(), ["start 1 on n2"]);
     assert!(cluster.state.deployments[&SECOND_DEPLOY].deadline.is_some_and(|at| at > cluster.now));
     assert!(
@@ -331,7 +331,7 @@ fn paused_deployment_finishes_step_and_waits_indefinitely() {
             && cluster.has_event("Resumed by ann")
     );
     // Health checks still apply while the deployment is paused.
-    cluster.write(Command::Pause { deployment: SECOND_DEPLOY });
+    cluster.write(Command::Pause { deployment: SECOND_DEPLOY, basis: None });
     cluster.report_state(5, crate::model::ObservedState::Unready);
     assert!(cluster.plan().contains(&"revert".to_owned()));
 }
@@ -346,7 +346,7 @@ fn promote_skips_canary_wait() {
         cluster.plan();
         cluster.ack_routing_tables();
         cluster.plan();
-        cluster.write(Command::Promote { deployment: SECOND_DEPLOY, all });
+        cluster.write(Command::Promote { deployment: SECOND_DEPLOY, all, basis: None });
         let actions = cluster.plan();
         if all {
             assert_eq!(actions, ["drain i1"], "all canary steps are skipped");
@@ -375,9 +375,9 @@ fn pause_resume_and_promote_require_active_deployment() {
     };
     for deployment in [DeploymentId(1), DeploymentId(7)] {
         for command in [
-            Command::Pause { deployment },
-            Command::Resume { deployment },
-            Command::Promote { deployment, all: false },
+            Command::Pause { deployment, basis: None },
+            Command::Resume { deployment, basis: None },
+            Command::Promote { deployment, all: false, basis: None },
         ] {
             let rejection = try_write(&mut cluster, command).unwrap_err();
             match deployment.0 {

@@ -103,7 +103,7 @@ pub(super) fn act(day: &mut Day) {
             let (job, operation) = (JOB.to_owned(), JobOperation::Run);
             Command::Jobs(JobCommand::Control { project, environment, job, operation })
         }
-        (61..64, _, Some(deployment)) => Command::Cancel { deployment },
+        (61..64, _, Some(deployment)) => Command::Cancel { deployment, basis: None },
         (64, ..) => Command::Lifecycle(Lifecycle::Remove { project, environment: None }),
         (65..70, ..) => {
             push(day);
@@ -116,7 +116,9 @@ pub(super) fn act(day: &mut Day) {
             day.restart();
             return;
         }
-        (111.., _, Some(deployment)) if day.is_calm => Command::Promote { deployment, all: false },
+        (111.., _, Some(deployment)) if day.is_calm => {
+            Command::Promote { deployment, all: false, basis: None }
+        }
         _ => return push(day),
     };
     _ = day.send(command);

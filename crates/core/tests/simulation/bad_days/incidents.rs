@@ -208,7 +208,7 @@ fn promotion_keeps_a_release_whose_requests_fail() {
         if is_rolled_back_first {
             day.run_until(|day| day.problems().iter().any(|wait| wait.keep == Some(second)));
         }
-        day.send(Command::Promote { deployment: second, all: false }).unwrap();
+        day.send(Command::Promote { deployment: second, all: false, basis: None }).unwrap();
         day.run_for(60_000);
         let newest_instance = day.state().last_ids.instance;
         day.run_for(900_000);

@@ -49,7 +49,7 @@ fn last_migration_is_stopped_by_its_timeout_or_by_an_operator() {
         }))
         .unwrap();
         if is_cancelled {
-            day.send(Command::Cancel { deployment }).unwrap();
+            day.send(Command::Cancel { deployment, basis: None }).unwrap();
         }
         let delay = day.run_until(|day| day.instances().any(|i| i.job().is_some()));
         assert!(delay < if is_cancelled { 3_000 } else { 25_000 });

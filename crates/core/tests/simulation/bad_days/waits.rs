@@ -29,7 +29,7 @@ pub(super) fn check(state: &ClusterState, now: Millis) -> Result<(), String> {
         return Err(format!("{subject:?} has no wait"));
     }
     for (wait, deployment) in waits.iter().filter_map(|wait| Some((wait, wait.keep?))) {
-        let kept = after(state, now, Command::Promote { deployment, all: false });
+        let kept = after(state, now, Command::Promote { deployment, all: false, basis: None });
         if kept.is_none_or(|state| all(&state, now).iter().any(|other| other.keep == wait.keep)) {
             return Err(format!("a promotion does not end the wait for {}", wait.blocker));
         }
@@ -127,9 +127,9 @@ fn differences(state: &ClusterState) -> Vec<WaitSubject> {
 pub(super) fn command(way_out: &WayOut) -> Command {
     let (project, environment) = names();
     match way_out.clone() {
-        WayOut::Cancel(deployment) => Command::Cancel { deployment },
-        WayOut::Promote(deployment) => Command::Promote { deployment, all: false },
-        WayOut::Resume(deployment) => Command::Resume { deployment },
+        WayOut::Cancel(deployment) => Command::Cancel { deployment, basis: None },
+        WayOut::Promote(deployment) => Command::Promote { deployment, all: false, basis: None },
+        WayOut::Resume(deployment) => Command::Resume { deployment, basis: None },
         WayOut::RollBackTo(_, to) => {
             Command::Rollback { project, environment, to: Some(to), secrets: None, basis: None }
         }

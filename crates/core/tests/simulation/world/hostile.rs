@@ -47,10 +47,10 @@ pub(crate) fn random_command(rng: &mut StdRng, revision: u64) -> Command {
                 6 => Command::Restart { project, environment, no_rollback: false, basis: None },
                 5 => Command::Lifecycle(random_lifecycle(rng, project, environment)),
                 4 => Command::Redeploy { deployment, no_rollback: false, basis: None },
-                0 => Command::Cancel { deployment },
-                1 => Command::Pause { deployment },
-                2 => Command::Resume { deployment },
-                _ => Command::Promote { deployment, all: random_number(rng) == 0 },
+                0 => Command::Cancel { deployment, basis: None },
+                1 => Command::Pause { deployment, basis: None },
+                2 => Command::Resume { deployment, basis: None },
+                _ => Command::Promote { deployment, all: random_number(rng) == 0, basis: None },
             }
         }
         1 if revision.is_multiple_of(4) => {

@@ -310,7 +310,7 @@ impl World {
         self.faults = Faults::Disabled;
         for deployment in self.state.deployments.keys().copied().collect::<Vec<_>>() {
             if self.state.deployments[&deployment].paused_by.is_some() {
-                self.write(Command::Resume { deployment });
+                self.write(Command::Resume { deployment, basis: None });
             }
         }
         for node in self.nodes.values_mut().filter(|n| !n.up) {

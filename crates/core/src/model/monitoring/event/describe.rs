@@ -66,7 +66,11 @@ impl EventKind {
             }
             EventKind::Drained { .. } => "All connections drained".to_owned(),
             EventKind::DrainTimedOut { aborted, .. } => {
-                format!("Drain timeout expired, {aborted} connections aborted; {}", text::DRAIN_ADVICE)
+                let connections = if *aborted == 1 { "connection" } else { "connections" };
+                format!(
+                    "Drain timeout expired with {aborted} {connections} still open; {}",
+                    text::DRAIN_ADVICE
+                )
             }
             EventKind::Removed { killed: false, is_new, .. } => {
                 format!("{} container removed", new_or_old(*is_new))
