@@ -47,7 +47,8 @@ fn dashboard_fails_over_when_its_node_is_lost() -> Result {
         let second_number =
             cluster.deploy_detached(&App::named("seen", "v2")?.set("rollback.watch", "10s")?)?;
         chrome.open(&url_at(cluster, serving_node, &format!("/deployments/{second_number}")))?;
-        chrome.click(&format!("form[action='/deployments/{second_number}/pause'] button"))?;
+        chrome.await_text("h1", "Deploying")?;
+        chrome.click("form[data-form=PauseDeployment] button")?;
         chrome.await_text(".lead p", "paused by dora")?;
 
         let cookies = chrome.cookies()?;
@@ -88,7 +89,7 @@ fn dashboard_fails_over_when_its_node_is_lost() -> Result {
         check_eq!(chrome.url()?.path(), format!("/deployments/{second_number}"), "the path after failover");
         chrome.await_text(".lead p", "paused by dora")?;
         chrome.await_text(".cluster", "2 of 3 nodes up")?;
-        chrome.click(&format!("form[action='/deployments/{second_number}/resume'] button"))?;
+        chrome.click("form[data-form=ResumeDeployment] button")?;
         // The page updates without a reload.
         chrome.await_text("h1", "is live")?;
         check_timelines_match(cluster, &chrome, second_number)?;
@@ -97,8 +98,8 @@ fn dashboard_fails_over_when_its_node_is_lost() -> Result {
 
         let current_url = chrome.url()?;
         chrome.open(current_url.join(&format!("/deployments/{}", first_deployment.number))?.as_str())?;
-        chrome.click(&format!("form[action='/deployments/{}/rollback'] button", first_deployment.number))?;
-        chrome.await_text("h1", &format!("to deployment #{}?", first_deployment.number))?;
+        chrome.click("form[data-form=RollBackTo] button")?;
+        chrome.await_text("h1", &format!("(deployment #{})?", first_deployment.number))?;
         chrome.click("form button")?;
         chrome.await_text("h1", "is live")?;
         let rollback_number = chrome
@@ -121,21 +122,18 @@ fn dashboard_fails_over_when_its_node_is_lost() -> Result {
 fn check_cross_origin_post(cluster: &Cluster, chrome: &Chrome) -> Result {
     let number = cluster.deploy_detached(&App::named("seen", "v3")?.set("rollback.watch", "60s")?)?;
     chrome.open(&url_at(cluster, 0, &format!("/deployments/{number}")))?;
-    chrome.await_text(".crumbs", &format!("#{number}"))?;
-    let target = url_at(cluster, 1, &format!("/deployments/{number}/pause"));
+    chrome.await_text("h1", "Watching")?;
+    chrome.click("form[data-form=CancelDeployment] button")?;
+    chrome.await_text("h1", "Cancel deployment")?;
+    let target = url_at(cluster, 1, "/forms/CancelDeployment");
     let script = format!(
-        "const word = document.querySelector('input[name=word]').value;
-         return fetch('{target}', {{ method: 'POST', mode: 'no-cors', credentials: 'include', body: new URLSearchParams({{ word }}) }})
-             .then(() => 'sent')"
+        "const body = new URLSearchParams(new FormData(document.querySelector('#question')));
+         return fetch('{target}', {{ method: 'POST', mode: 'no-cors', credentials: 'include', body }}).then(() => 'sent')"
     );
     check_eq!(chrome.evaluate(&script)?, "sent", "the request could not be sent");
-    let deployment = cluster.cli().json(&["deployments", "show", &number.to_string()])?;
-    check_eq!(
-        deployment["paused"],
-        Value::Null,
-        "a cross-origin request paused the deployment: {deployment}"
-    );
-    chrome.click_and_confirm(&format!("form[action='/deployments/{number}/cancel'] button"))?;
+    let audit = cluster.cli().text(&["audit"])?;
+    check!(!audit.contains("deployment cancel"), "a cross-origin request cancelled the deployment: {audit}");
+    chrome.click("#question button")?;
     cluster.await_finished(number, TIMEOUT)?;
     chrome.await_text("h1", "was cancelled")
 }

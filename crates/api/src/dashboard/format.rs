@@ -31,7 +31,7 @@ impl StatusLabel {
 
 /// Returns the status label of a deployment, which also names its release.
 pub(super) fn deployment_status(deployment: &Deployment) -> StatusLabel {
-    let release = format!("r{}", deployment.release);
+    let release = temps_wire::wording::releases::name(deployment);
     let previous_release = deployment.from_release.map(|from| format!("r{from}"));
     let (icon, tone, text) = match deployment.phase() {
         Some(Phase::Queued) => ("none", "", format!("{release} queued")),

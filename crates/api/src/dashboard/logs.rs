@@ -9,10 +9,11 @@ use serde::Deserialize;
 use temps_core::model::RELEASE_PROCESS;
 use temps_core::text;
 use temps_wire::proto::{
-    BuildLogRequest, GetDeploymentRequest, GetSettingsRequest, Instance, LogLine, LogsRequest, StatusRequest,
+    BuildLogRequest, GetDeploymentRequest, GetSettingsRequest, Instance, LogLine, LogsRequest,
 };
 use temps_wire::states::InstanceState;
 
+use super::environment::load_environment;
 use super::layout::Layout;
 use super::session::Session;
 use super::tabs::Tabs;
@@ -227,20 +228,12 @@ pub(super) async fn environment_logs(
 ) -> PageResult {
     let context = &session.context;
     let caller = || session.caller.clone();
-    let status_request = StatusRequest { project: project.clone(), environment: environment.clone() };
-    let status = Operations::status(context, caller(), status_request).await?;
-    let mut processes = Vec::new();
-    let mut lost_instances = Vec::new();
-    for environment in status.environments {
-        processes.extend(environment.processes.into_iter().map(|p| p.name));
-        let is_selected = |i: &Instance| query.process.is_empty() || i.process == query.process;
-        lost_instances.extend(
-            environment
-                .instances
-                .into_iter()
-                .filter(|i| i.state() == Some(InstanceState::Lost) && is_selected(i)),
-        );
-    }
+    let tabs = Tabs::new(&project, &environment, "logs");
+    let (env, exists) = load_environment(&session, &tabs).await?;
+    let processes = env.processes.into_iter().map(|p| p.name).collect();
+    let is_selected = |i: &Instance| query.process.is_empty() || i.process == query.process;
+    let is_lost = |i: &Instance| i.state() == Some(InstanceState::Lost);
+    let lost_instances = env.instances.into_iter().filter(|i| is_lost(i) && is_selected(i)).collect();
     let request = LogsRequest {
         project: project.clone(),
         environment: environment.clone(),
@@ -252,7 +245,10 @@ pub(super) async fn environment_logs(
         instance: query.instance,
         ..LogsRequest::default()
     };
-    let mut lines: Vec<LogLine> = Operations::logs(context, caller(), request).await?.try_collect().await?;
+    let mut lines: Vec<LogLine> = match exists {
+        true => Operations::logs(context, caller(), request).await?.try_collect().await?,
+        false => Vec::new(),
+    };
     let total_lines = lines.len();
     if query.checks.is_empty() && query.q.is_empty() {
         let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
@@ -266,7 +262,6 @@ pub(super) async fn environment_logs(
     let hidden_checks = total_lines - lines.len();
     let excerpt = LogExcerpt::from_newest_lines(lines, query.tail());
     let layout = Layout::new(&session, "/").await;
-    let tabs = Tabs::new(&project, &environment, "logs");
     render(&EnvironmentLogsPage {
         layout,
         project,

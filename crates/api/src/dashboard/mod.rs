@@ -119,10 +119,9 @@ fn pages() -> Router<ApiContext> {
             "/projects/{project}/{environment}/{action}",
             get(environment::tab_page).post(projects::handle_action),
         )
-        .route("/deployments", get(deployments::list_page).post(image::deploy))
+        .route("/deployments", get(deployments::list_page))
         .route("/deployments/{number}", get(deployments::detail_page))
         .route("/deployments/{number}/log", get(logs::build_log))
-        .route("/deployments/{number}/{action}", post(deployments::handle_action))
         .route("/instances/{number}", get(deployments::instance_page))
         .route("/nodes", get(nodes::list_page))
         .route("/addresses", get(availability::addresses_page).post(availability::update_addresses))

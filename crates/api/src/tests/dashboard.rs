@@ -2,6 +2,7 @@ mod access;
 mod account;
 mod assets;
 mod databases;
+mod deployments;
 mod domains;
 pub(super) mod forms;
 mod jobs;
@@ -181,25 +182,22 @@ async fn forms_require_csrf_token_and_same_origin() {
     let cluster = Cluster::start(1).await;
     let number = deploy(&cluster.client(), "v1").await;
     let browser = Browser::sign_in(&cluster).await;
-    let (page_path, cancel_path) =
-        (format!("/deployments/{number}"), format!("/deployments/{number}/cancel"));
+    let page_path = format!("/deployments/{number}");
     let current_phase = || cluster.log.state().deployments[&DeploymentId(number)].phase;
     let token = browser.csrf_token(&page_path).await;
-    let csrf_fields = |token: &str| [("word", token.to_owned())];
-    assert_eq!(browser.post(&cancel_path, &[], &[]).await.status, 403);
-    assert_eq!(browser.post(&cancel_path, &csrf_fields("guessed"), &[]).await.status, 403);
-    let cross_origin_headers = [("origin", "https://elsewhere.example")];
-    assert_eq!(browser.post(&cancel_path, &csrf_fields(&token), &cross_origin_headers).await.status, 403);
+    let question = browser.press(&browser.fill(&page_path, "CancelDeployment", &[]).await).await.text;
+    let answer = forms::PageForm::confirmation(&question);
+    let post = async |token: Option<&str>, origin: &str| {
+        let mut fields = vec![("form:asked", answer.value("form:asked").to_owned())];
+        fields.extend(token.map(|token| ("form:token", token.to_owned())));
+        browser.post("/forms/CancelDeployment", &fields, &[("origin", origin)]).await.status
+    };
+    let own_origin = "https://cluster.temps.internal";
+    assert_eq!(post(None, own_origin).await, 403);
+    assert_eq!(post(Some("guessed"), own_origin).await, 403);
+    assert_eq!(post(Some(&token), "https://elsewhere.example").await, 403);
     assert!(!current_phase().is_terminal());
-    let response = browser
-        .post(&cancel_path, &csrf_fields(&token), &[("origin", "https://cluster.temps.internal")])
-        .await;
-    assert_eq!(
-        (response.status, header(&response.headers, "location")),
-        (303, page_path.as_str()),
-        "{}",
-        response.text
-    );
+    assert_eq!(post(Some(&token), own_origin).await, 303);
     assert_eq!(current_phase(), Phase::Cancelled);
 }
 
@@ -245,9 +243,10 @@ async fn pages_respect_user_permissions() {
     assert_eq!(bob_browser.get("/projects/mail/production").await.status, 404);
     assert_eq!(bob_browser.get("/deployments/2").await.status, 404);
     let page = bob_browser.get("/deployments/1").await.text;
-    assert!(page.contains("#1") && !page.contains("/deployments/1/cancel"), "{page}");
-    let token_field = [("word", bob_browser.csrf_token("/").await)];
-    assert_eq!(bob_browser.post("/deployments/1/cancel", &token_field, &[]).await.status, 403);
+    assert!(page.contains("#1") && !page.contains("CancelDeployment"), "{page}");
+    let mut form = admin_browser.fill("/deployments/1", "CancelDeployment", &[]).await;
+    form.fields.insert(0, ("form:token".to_owned(), bob_browser.csrf_token("/").await));
+    assert_eq!(bob_browser.send(&form).await.refused("", "cancelling").status, 403);
 }
 
 #[tokio::test]

@@ -144,45 +144,6 @@ async fn stale_form_reports_no_change_and_undoes_nothing() {
 }
 
 #[tokio::test]
-async fn confirms_dangerous_action_without_javascript() {
-    let cluster = Cluster::start(1).await;
-    let number = deploy(&cluster.client(), "v1").await;
-    let browser = Browser::sign_in(&cluster).await;
-    let (page_path, cancel_path) =
-        (format!("/deployments/{number}"), format!("/deployments/{number}/cancel"));
-    let text = browser.get(&page_path).await.text;
-    assert!(text.contains("name=\"ask\" value=\"Cancel deployment #1\""), "{text}");
-    let csrf_token = browser.csrf_token(&page_path).await;
-    let current_phase = || cluster.log.state().deployments[&DeploymentId(number)].phase;
-    let referer = format!("https://cluster.temps.internal{page_path}");
-    let fields = [("word", csrf_token.clone()), ("ask", "Cancel deployment #1".to_owned())];
-    let confirmation_page = browser.post(&cancel_path, &fields, &[("referer", &referer)]).await;
-    assert!(
-        confirmation_page.status == 200 && confirmation_page.text.contains("<h1>Cancel deployment #1?</h1>")
-    );
-    assert!(
-        confirmation_page.text.contains(&format!("href=\"{page_path}\"")),
-        "the confirmation page has no link back to the deployment: {}",
-        confirmation_page.text
-    );
-    assert!(
-        confirmation_page.text.contains(&format!("name=\"word\" value=\"{csrf_token}\"")),
-        "{}",
-        confirmation_page.text
-    );
-    assert!(
-        !confirmation_page.text.contains("name=\"ask\"") && !current_phase().is_terminal(),
-        "{}",
-        confirmation_page.text
-    );
-    assert_eq!(browser.post(&cancel_path, &[("word", csrf_token)], &[]).await.status, 303);
-    assert_eq!(current_phase(), Phase::Cancelled);
-    // With a wrong CSRF token, not even the confirmation page is shown.
-    let forged_fields = [("word", "guessed".to_owned()), ("ask", "Sure".to_owned())];
-    assert_eq!(browser.post(&cancel_path, &forged_fields, &[]).await.status, 403);
-}
-
-#[tokio::test]
 async fn isolated_leader_serves_pages_promptly_and_avoids_404() {
     load_page_from_isolated_leader().await;
 }

@@ -1,89 +1,58 @@
-//! The deployment list, the live deployment page and the instance page.
+//! The live page of a deployment, and the page of an instance.
 
+mod control;
+mod list;
 mod releasing;
 
 use askama::Template;
 use axum::Router;
-use axum::extract::{Path, Query, State};
+use axum::extract::Path;
 use futures_util::TryStreamExt;
-use serde::Deserialize;
 use temps_core::model::{EventType, Phase};
 use temps_core::text;
 use temps_core::text::summary::Stage;
 use temps_wire::proto::{
-    Accepted, CancelRequest, Deployment, DeploymentDetail, DeploymentMetrics, Event, ExplainInstanceRequest,
+    Accepted, Deployment, DeploymentDetail, DeploymentMetrics, Event, ExplainInstanceRequest,
     GetDeploymentRequest, GetHistoryRequest, GetMetricsRequest, HistoryMissing, Instance, InstanceStory,
-    ListDeploymentsRequest, LogLine, LogsRequest, PauseRequest, PromoteRequest, RedeployRequest,
-    ReleaseMetrics, ResumeRequest, RollbackRequest, StatusRequest,
+    LogLine, LogsRequest, ReleaseMetrics, StatusRequest,
 };
 use temps_wire::wording::failure::Failure;
-use temps_wire::wording::timings;
+use temps_wire::wording::receipt::{difference, handled};
+use temps_wire::wording::{releases, timings};
 use tonic::Status;
 
 use super::canvas::Canvas;
-use super::environment::load_environment;
-use super::error_page::PageError;
+use super::choices::Target;
 use super::forms::FormRoutes;
+use super::image::DeployImage;
 use super::layout::Layout;
-use super::outcome::{FormOutcome, OUTCOME_UNCHANGED, redirect_with_outcome};
+use super::outcome::{OUTCOME_UNCHANGED, redirect_with_outcome};
 use super::phases::{PhaseProgress, phase_progress};
-use super::release::ReleaseForm;
 use super::rollout::{Progress, Rollout, TimelineEntry};
-use super::session::{PostedForm, Session};
-use super::tabs::Tabs;
-use super::track_record::DeploymentHistory;
+use super::session::Session;
 use super::{PageResult, format, render};
 use crate::context::ApiContext;
 use crate::operations::Operations;
-pub(super) use releasing::{Restart, RollBack};
+use control::{CancelDeployment, KeepRelease, PauseDeployment, ResumeDeployment, SkipAllWaits, SkipWait};
+pub(super) use list::{list_for_environment, list_page};
+use releasing::{Redeploy, Repeat, RollBackTo};
+pub(super) use releasing::{Restart, RollBack, started};
 
 const MAX_CHART_POINTS: u64 = 120;
 
 pub(super) fn actions() -> Router<ApiContext> {
-    Router::new().form::<RollBack>().form::<Restart>()
-}
-
-#[derive(Template)]
-#[template(path = "deployments.html")]
-struct ListPage {
-    layout: Layout,
-    deployments: Vec<Deployment>,
-    record: Option<DeploymentHistory>,
-    query: ListQuery,
-    limit: u32,
-    /// Set if the list is shown as a tab of an environment.
-    tabs: Option<Tabs>,
-    now: u64,
-}
-
-/// Default and maximum number of deployments listed.
-const DEFAULT_LIMIT: u32 = 100;
-const MAX_LIMIT: u32 = 500;
-
-/// Filters for the deployment list. An empty string means unset.
-#[derive(Deserialize)]
-pub(super) struct ListQuery {
-    #[serde(default)]
-    project: String,
-    #[serde(default)]
-    environment: String,
-    #[serde(default)]
-    limit: String,
-    /// `failed` to list only failed, rolled-back and cancelled deployments; empty for all.
-    #[serde(default)]
-    outcome: String,
-}
-
-impl ListPage {
-    /// Returns the query string of the "show more" link, or `None` if there are no more deployments to show.
-    fn show_more_query(&self) -> Option<String> {
-        let shows_all_results = self.deployments.len() < self.limit as usize || self.limit >= MAX_LIMIT;
-        let shows_all_results = shows_all_results || !self.query.outcome.is_empty();
-        let limit = MAX_LIMIT.to_string();
-        let ListQuery { project, environment, .. } = &self.query;
-        let params = [("project", project), ("environment", environment), ("limit", &limit)];
-        if shows_all_results { None } else { serde_urlencoded::to_string(params).ok() }
-    }
+    Router::new()
+        .form::<DeployImage>()
+        .form::<Redeploy>()
+        .form::<Restart>()
+        .form::<RollBack>()
+        .form::<RollBackTo>()
+        .form::<PauseDeployment>()
+        .form::<ResumeDeployment>()
+        .form::<SkipWait>()
+        .form::<SkipAllWaits>()
+        .form::<KeepRelease>()
+        .form::<CancelDeployment>()
 }
 
 #[derive(Template)]
@@ -102,7 +71,6 @@ struct DeploymentPage {
     /// Nodes whose data is missing from the charts.
     missing_nodes: Vec<HistoryMissing>,
     failure: Option<Failure>,
-    notice: &'static str,
     now: u64,
 }
 
@@ -117,7 +85,7 @@ struct InstancePage {
 impl DeploymentPage {
     /// Summarizes the deployment's status for the page heading.
     fn heading(&self) -> String {
-        let release = format!("r{}", self.deployment.release);
+        let release = releases::name(&self.deployment);
         let previous_release =
             self.deployment.from_release.map_or_else(|| "nothing".to_owned(), |from| format!("r{from}"));
         match self.deployment.phase() {
@@ -141,11 +109,29 @@ impl DeploymentPage {
         }
     }
 
-    /// Describes the non-default way to handle rotated secrets in a rollback. If the environment keeps the
-    /// new values by default, this is "restoring the earlier NAMES". If not, it is "keeping the new NAMES".
-    fn other_secrets_choice(&self) -> String {
-        let verb = if self.detail.keeps_secrets { "restoring the earlier" } else { "keeping the new" };
-        format!("{verb} {}", self.detail.rotated_secrets.join(", "))
+    /// Says what has become of the previous release, if there is one.
+    fn replacement(&self) -> Option<String> {
+        let previous = self.deployment.from_release.filter(|from| *from != self.deployment.release)?;
+        let verb = match self.deployment.phase()? {
+            Phase::Queued | Phase::Building | Phase::Releasing | Phase::Stepping => "Replaces",
+            Phase::Watching | Phase::Succeeded => "Replaced",
+            // A failed release stays if a rollback is impossible, or would not help.
+            Phase::Failed | Phase::Cancelled if self.current_release == Some(self.deployment.release) => {
+                "Replaced"
+            }
+            Phase::Reverting | Phase::RolledBack | Phase::Failed | Phase::Cancelled | Phase::Superseded => {
+                "Was meant to replace"
+            }
+        };
+        Some(format!("{verb} r{previous}."))
+    }
+
+    fn can_pause(&self) -> bool {
+        matches!(self.deployment.phase(), Some(Phase::Building | Phase::Releasing | Phase::Stepping))
+    }
+
+    fn has_timed_out_drain(&self) -> bool {
+        self.detail.events.iter().any(|event| event.kind() == Some(EventType::DrainTimedOut))
     }
 
     /// Returns the milliseconds until the release was live, unless the deployment has failed since.
@@ -202,39 +188,6 @@ impl DeploymentPage {
     }
 }
 
-pub(super) async fn list_page(Query(query): Query<ListQuery>, session: Session) -> PageResult {
-    render_list(&session, query, None).await
-}
-
-/// Renders the deployments tab of an environment.
-pub(super) async fn list_for_environment(
-    Path((project, environment)): Path<(String, String)>,
-    Query(query): Query<ListQuery>,
-    session: Session,
-) -> PageResult {
-    let tabs = Tabs::new(&project, &environment, "deployments");
-    load_environment(&session, &tabs).await?;
-    render_list(&session, ListQuery { project, environment, ..query }, Some(tabs)).await
-}
-
-async fn render_list(session: &Session, query: ListQuery, tabs: Option<Tabs>) -> PageResult {
-    let context = &session.context;
-    let limit = query.limit.parse().unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
-    let (project, environment) = (query.project.clone(), query.environment.clone());
-    let fetch_limit = if query.outcome.is_empty() { limit } else { MAX_LIMIT };
-    let request = ListDeploymentsRequest { project, environment, limit: fetch_limit };
-    let mut deployments =
-        Operations::list_deployments(context, session.caller.clone(), request).await?.deployments;
-    let record = DeploymentHistory::from_deployments(&deployments);
-    if !query.outcome.is_empty() {
-        deployments
-            .retain(|d| matches!(d.phase(), Some(Phase::RolledBack | Phase::Failed | Phase::Cancelled)));
-        deployments.truncate(limit as usize);
-    }
-    let layout = Layout::new(session, if tabs.is_some() { "/" } else { "/deployments" }).await;
-    render(&ListPage { layout, deployments, record, query, limit, tabs, now: temps_ledger::wall_clock() })
-}
-
 /// Renders the page that explains why an instance was created and what happened to it.
 pub(super) async fn instance_page(Path(instance_id): Path<u64>, session: Session) -> PageResult {
     let request = ExplainInstanceRequest { instance: instance_id };
@@ -244,17 +197,11 @@ pub(super) async fn instance_page(Path(instance_id): Path<u64>, session: Session
     render(&InstancePage { layout: Layout::new(&session, "/").await, instance, explanation })
 }
 
-pub(super) async fn detail_page(
-    Path(number): Path<u64>,
-    Query(outcome): Query<FormOutcome>,
-    session: Session,
-) -> PageResult {
+pub(super) async fn detail_page(Path(number): Path<u64>, session: Session) -> PageResult {
     let context = &session.context;
     let caller = || session.caller.clone();
-    let detail = Operations::get_deployment(context, caller(), GetDeploymentRequest { number }).await?;
+    let (deployment, detail) = find(&session, number).await?;
     let metrics = Operations::get_metrics(context, caller(), GetMetricsRequest { number }).await?;
-    let deployment =
-        detail.deployment.clone().ok_or_else(|| Status::internal("the response contains no deployment"))?;
     let now = temps_ledger::wall_clock();
     let (project, environment) = (deployment.project.clone(), deployment.environment.clone());
     let request = StatusRequest { project: project.clone(), environment: environment.clone() };
@@ -294,7 +241,6 @@ pub(super) async fn detail_page(
     {
         failure.add_log(read_log(&session, request).await.map_err(|status| status.message().to_owned()));
     }
-    let notice = outcome.notice();
     let layout = Layout::new(&session, "/deployments").await;
     let current_release = env.release;
     render(&DeploymentPage {
@@ -309,7 +255,6 @@ pub(super) async fn detail_page(
         current_release,
         missing_nodes,
         failure,
-        notice,
         now,
     })
 }
@@ -324,42 +269,16 @@ fn event_sort_key(event: &Event) -> String {
     format!("{}.{:06}", id.index, id.place)
 }
 
-/// Handles the action buttons on the deployment page.
-pub(super) async fn handle_action(
-    State(context): State<ApiContext>,
-    Path((deployment, action)): Path<(u64, String)>,
-    form: PostedForm,
-) -> PageResult {
-    let (caller, path) = (form.session.caller, format!("/deployments/{deployment}/{action}"));
-    let response = match action.as_str() {
-        "cancel" => Operations::cancel(&context, caller, CancelRequest { deployment, seen: None }).await?,
-        "pause" => Operations::pause(&context, caller, PauseRequest { deployment, seen: None }).await?,
-        "resume" => Operations::resume(&context, caller, ResumeRequest { deployment, seen: None }).await?,
-        "redeploy" => {
-            let [rebuild, no_rollback] = ["rebuild", "no_rollback"].map(|name| form.fields.is_set(name));
-            let request = RedeployRequest { deployment, rebuild, no_rollback, ..RedeployRequest::default() };
-            return ReleaseForm::Redeploy(request).handle(&context, caller, &path, &form.fields).await;
-        }
-        "promote" => {
-            let all = form.fields.is_set("all");
-            Operations::promote(&context, caller, PromoteRequest { deployment, all, seen: None }).await?
-        }
-        "rollback" => {
-            let get_request = GetDeploymentRequest { number: deployment };
-            let target = Operations::get_deployment(&context, caller.clone(), get_request).await?.deployment;
-            let target = target.ok_or_else(|| Status::internal("the response contains no deployment"))?;
-            let request = RollbackRequest {
-                project: target.project,
-                environment: target.environment,
-                to: Some(deployment),
-                keep_secrets: form.fields.get("keep_secrets").parse().ok(),
-                ..RollbackRequest::default()
-            };
-            return ReleaseForm::Rollback(request).handle(&context, caller, &path, &form.fields).await;
-        }
-        other => return Err(PageError(Status::not_found(format!("unknown action {other:?}")))),
-    };
-    redirect_to_deployment(&response)
+async fn find(session: &Session, number: u64) -> Result<(Deployment, DeploymentDetail), Status> {
+    let request = GetDeploymentRequest { number };
+    let detail = Operations::get_deployment(&session.context, session.caller.clone(), request).await?;
+    let deployment =
+        detail.deployment.clone().ok_or_else(|| Status::internal("the response contains no deployment"))?;
+    Ok((deployment, detail))
+}
+
+fn target_of(deployment: &Deployment) -> Target {
+    Target::new(&deployment.project, &deployment.environment)
 }
 
 /// Redirects to the page of the accepted deployment. Adds a notice if the request changed nothing.

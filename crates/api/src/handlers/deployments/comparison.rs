@@ -1,7 +1,9 @@
 //! Converts the comparison of two releases to its API message, with the text that every interface shows.
 
 use temps_core::model::{Commit, Release, Role, Source};
+use temps_core::nodes::assignment::drain_timeout;
 use temps_core::releasing::{Comparison, ValueChange};
+use temps_core::text;
 use temps_project::file::{ChangedSetting, changed_settings};
 use temps_wire::proto::{self, ComparisonLine};
 
@@ -78,6 +80,7 @@ fn lines(comparison: &Comparison, settings: &[proto::ChangedSetting]) -> Vec<Com
             if from.is_some() { format!("{key}: {old} -> {new}") } else { format!("{key}: {new}") },
         ));
     }
+    rows.extend(from.into_iter().flat_map(|from| longer_drains(from, to)).map(|text| ("Drain", text)));
     let values = comparison.values.iter().map(|(name, change)| format!("{name} ({})", change.as_str()));
     let accepted = comparison.harms.iter().filter(|harm| harm.is_accepted).map(|harm| harm.name.clone());
     for (label, names) in [
@@ -89,6 +92,21 @@ fn lines(comparison: &Comparison, settings: &[proto::ChangedSetting]) -> Vec<Com
         rows.extend(list(&names).map(|text| (label, text)));
     }
     rows.into_iter().map(|(label, text)| ComparisonLine { label: label.to_owned(), text }).collect()
+}
+
+/// Describes the processes whose drain timeout is lowered. Their old instances keep the longer one.
+fn longer_drains(from: &Release, to: &Release) -> impl Iterator<Item = String> {
+    let timeout = |release: &Release, name: &String| {
+        let process = release.spec.processes.get(name)?;
+        Some(drain_timeout(&release.spec, process).max(process.requests.longest_wait().unwrap_or_default()))
+    };
+    from.spec.processes.keys().filter_map(move |name| {
+        let (old, new) = timeout(from, name).zip(timeout(to, name)).filter(|(old, new)| old > new)?;
+        let (old, new) = (text::duration(old), text::duration(new));
+        Some(format!(
+            "the old instances of {name} still get up to {old}; {new} applies once the new ones are replaced"
+        ))
+    })
 }
 
 fn describe_code(from: Option<&Release>, to: &Release) -> Option<String> {
