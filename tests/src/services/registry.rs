@@ -64,13 +64,23 @@ impl Registry {
 
     /// Adds an image with an uncompressed layer for each file, and returns its reference.
     pub fn add_image(&self, tag: &str, files: &[(&str, &[u8])]) -> Result<String> {
-        Ok(self.add_tag(tag, self.add_manifest(files, LAYER_TYPE)?))
+        self.add_image_with_config(tag, files, &json!({}))
+    }
+
+    /// Like [`Self::add_image`], with settings such as `Cmd` and `ExposedPorts`.
+    pub fn add_image_with_config(
+        &self,
+        tag: &str,
+        files: &[(&str, &[u8])],
+        config: &Value,
+    ) -> Result<String> {
+        Ok(self.add_tag(tag, self.add_manifest(files, LAYER_TYPE, config)?))
     }
 
     /// Like [`Self::add_image`], but as public images are: compressed, and listed with another platform.
     pub fn add_multi_platform_image(&self, tag: &str, files: &[(&str, &[u8])]) -> Result<String> {
         let for_platform = |files, architecture: &str| {
-            let mut descriptor = self.add_blob(self.add_manifest(files, GZIP_LAYER_TYPE)?);
+            let mut descriptor = self.add_blob(self.add_manifest(files, GZIP_LAYER_TYPE, &json!({}))?);
             descriptor["platform"] = json!({ "os": "linux", "architecture": architecture });
             Ok::<_, TestError>(descriptor)
         };
@@ -81,7 +91,12 @@ impl Registry {
     }
 
     /// Adds the blobs of an image, and returns its manifest.
-    fn add_manifest(&self, files: &[(&str, &[u8])], layer_type: &'static str) -> Result<Blob> {
+    fn add_manifest(
+        &self,
+        files: &[(&str, &[u8])],
+        layer_type: &'static str,
+        config: &Value,
+    ) -> Result<Blob> {
         let (mut layers, mut diff_ids) = (Vec::new(), Vec::new());
         for (name, content) in files {
             let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
@@ -98,7 +113,7 @@ impl Registry {
         let config = json!({
             "architecture": ARCHITECTURE,
             "os": "linux",
-            "config": {},
+            "config": config,
             "rootfs": { "type": "layers", "diff_ids": diff_ids },
         });
         let config = self.add_blob(Blob::new(CONFIG_TYPE, config.to_string().into())?);
