@@ -256,6 +256,7 @@ operations! {
     set_cluster_domain: ClusterDomainName => DomainChanged, Admin, |_| Cluster, "changing the cluster's domain", domains::cluster::set;
     forget_cluster_domain: ClusterDomainName => DomainChanged, Admin, |_| Cluster, "forgetting a former domain", domains::cluster::forget;
     add_notification: AddNotificationRequest => AddNotificationResponse, Admin, |_| Cluster, "adding a notification channel", notifications::add;
+    change_notification: AddNotificationRequest => ChangeNotificationResponse, Admin, |_| Cluster, "changing a notification channel", notifications::change;
     list_notifications: ListNotificationsRequest => ListNotificationsResponse, Viewer, |_| Cluster, "reading", notifications::list;
     test_notification: TestNotificationRequest => TestNotificationResponse, Admin, |_| Cluster, "testing a notification channel", notifications::test;
     remove_notification: RemoveNotificationRequest => RemoveNotificationResponse, Admin, |_| Cluster, "removing a notification channel", notifications::remove;

@@ -106,6 +106,8 @@ pub enum Command {
         /// Version of the node's binary.
         version: String,
     },
+    /// Records in the audit log that a backup of the cluster was downloaded.
+    DownloadBackup,
     /// Sets the recovery key for future backups.
     SetRecoveryKey {
         /// The age public key that backups are encrypted to.
@@ -283,6 +285,8 @@ pub enum Command {
     /// Records the leader's progress on certificate orders.
     Certify(AcmeUpdate),
     AddChannel(NewChannel),
+    /// Replaces the settings of the channel with the same name, and keeps its pending notifications.
+    ChangeChannel(NewChannel),
     /// Removes a notification channel and discards its pending notifications.
     RemoveChannel {
         name: String,

@@ -73,6 +73,7 @@ table! {
 
     get "/notifications" list_notifications query ListNotificationsRequest => ListNotificationsResponse, "notifications", "List notification channels and their delivery status";
     post "/notifications" add_notification body AddNotificationRequest => AddNotificationResponse, "notifications", "Add a notification channel: Slack, email or webhook; a webhook's secret is shown only once";
+    put "/notifications/{name}" change_notification body AddNotificationRequest => ChangeNotificationResponse, "notifications", "Replace the settings of a notification channel; secrets that are left out are kept";
     post "/notifications/{name}/test" test_notification body TestNotificationRequest => TestNotificationResponse, "notifications", "Send a test message to a notification channel";
     delete "/notifications/{name}" remove_notification query RemoveNotificationRequest => RemoveNotificationResponse, "notifications", "Remove a notification channel";
 

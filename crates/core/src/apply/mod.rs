@@ -122,6 +122,7 @@ impl ApplyContext<'_> {
             // Nothing left to do: `apply` has already stored this log entry's format version in the state.
             Command::Upgrade => done(),
             Command::RotateCa(step) => self.rotate_ca(step),
+            Command::DownloadBackup => done(),
             Command::Backups(request) => self.apply_backups(request),
             Command::SetRegistry(change) => self.set_registry(change),
             Command::Repositories(request) => self.apply_repositories(request),
@@ -190,6 +191,7 @@ impl ApplyContext<'_> {
             }
             Command::AddChannel(channel) => self.add_channel(channel),
             Command::RemoveChannel { name } => self.remove_channel(name),
+            Command::ChangeChannel(channel) => self.change_channel(channel),
             Command::TestChannel { name } => self.test_channel(name),
             Command::CordonNode { node } => self.cordon(*node),
             Command::UncordonNode { node } => self.uncordon(*node),

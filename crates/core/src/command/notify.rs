@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{ChannelId, EventId, Millis, Receiver, Redacted, Topic};
+use crate::model::{Channel, ChannelId, EventId, Millis, Receiver, Redacted, Topic};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewChannel {
@@ -23,6 +23,20 @@ pub struct NewChannel {
     pub topics: BTreeSet<Topic>,
     /// Whether the receiver may have a private address and may be reached without TLS.
     pub allow_private: bool,
+}
+
+impl From<&Channel> for NewChannel {
+    fn from(channel: &Channel) -> Self {
+        Self {
+            name: channel.name.clone(),
+            receiver: channel.receiver.clone(),
+            secret: channel.secret.clone(),
+            root_cert: channel.root_cert.clone(),
+            projects: channel.projects.clone(),
+            topics: channel.topics.clone(),
+            allow_private: channel.allow_private,
+        }
+    }
 }
 
 /// Notification updates that the leader writes to the log.

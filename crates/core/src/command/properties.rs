@@ -161,6 +161,7 @@ fn row(command: &Command) -> Row<'_> {
         // than the cluster's current format.
         Command::Upgrade => (FORMAT_0_16, Valid, ByKey, Unguarded),
         Command::RemoveCertificate { .. } => (LIFECYCLE_FORMAT, Valid, ByKey, Unguarded),
+        Command::ChangeChannel(_) | Command::DownloadBackup => (FORMAT_0_18, Valid, ByKey, Unguarded),
         Command::SetRecoveryKey { .. } => (RECOVERY_FORMAT, Valid, ByKey, Unguarded),
         Command::SetRegistry(_) | Command::RotateCa(CaRotation::Begin { .. } | CaRotation::Finish) => {
             (SECRETS_FORMAT, Valid, ByKey, Unguarded)

@@ -51,7 +51,7 @@ pub(crate) fn check_existing(state: &ClusterState, actor: &str, command: &Comman
         Command::Access(Access::UpdateUser { user, grant: Some(grant), .. }) => {
             names.require_granted(grant, state.people.by_id.get(user).map(|user| &user.grant))
         }
-        Command::AddChannel(new) => {
+        Command::AddChannel(new) | Command::ChangeChannel(new) => {
             let old = state.notifications.channels.values().find(|channel| channel.name == new.name);
             let mut added =
                 new.projects.iter().filter(|name| old.is_none_or(|old| !old.projects.contains(*name)));

@@ -374,6 +374,8 @@ questions! {
         protects_kept_volumes,
         /// Tokens, users and notification channels lose a project when it is deleted.
         revokes_removed_projects,
+        /// The download of a backup has an entry in the audit log.
+        audits_backup_downloads,
         /// A recovery drill does not start local processes.
         isolates_drills,
         /// Any volume that is not in use can be adopted, also while the application's own volumes are lost.

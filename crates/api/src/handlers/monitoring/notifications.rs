@@ -1,4 +1,4 @@
-//! Handlers that add, remove, test and list notification channels.
+//! Handlers that add, change, remove, test and list notification channels.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,19 +11,21 @@ use temps_core::model::{
     Channel, ChannelId, ChannelSecret, ClusterState, EventId, FailedNotification, MailSecurity, Millis,
     Receiver, SentNotification, Topic,
 };
-use temps_identity::seal::{CHANNEL_PURPOSE, Seal};
+use temps_identity::seal::CHANNEL_PURPOSE;
 use temps_wire::proto::add_notification_request::Receiver as RequestedReceiver;
 use temps_wire::proto::notification::Told;
 use temps_wire::proto::{
-    AddNotificationRequest, AddNotificationResponse, EmailReceiver, ListNotificationsRequest,
-    ListNotificationsResponse, Notification, RemoveNotificationRequest, RemoveNotificationResponse,
-    SlackReceiver, TestNotificationRequest, TestNotificationResponse, WebhookReceiver,
+    AddNotificationRequest, AddNotificationResponse, ChangeNotificationResponse, EmailReceiver,
+    ListNotificationsRequest, ListNotificationsResponse, Notification, RemoveNotificationRequest,
+    RemoveNotificationResponse, SlackReceiver, TestNotificationRequest, TestNotificationResponse,
+    WebhookReceiver,
 };
 use tonic::Status;
 use url::Url;
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
+use crate::handlers::merge;
 use crate::limits;
 use crate::result::ApiResult;
 
@@ -50,6 +52,77 @@ pub(crate) async fn add(
     caller: Caller,
     request: AddNotificationRequest,
 ) -> ApiResult<AddNotificationResponse> {
+    let (channel, signing_secret) = parse_channel(context, &caller, request, None)?;
+    context.propose(&caller, Command::AddChannel(channel)).await?;
+    Ok(AddNotificationResponse { signing_secret })
+}
+
+pub(crate) async fn change(
+    context: &ApiContext,
+    caller: Caller,
+    mut request: AddNotificationRequest,
+) -> ApiResult<ChangeNotificationResponse> {
+    limits::check_text_length("the name", &request.name)?;
+    let state = context.read_fresh().await?;
+    let (_, stored) = state.notifications.channel(&request.name).ok_or_else(|| {
+        let name = &request.name;
+        Status::not_found(format!(
+            "there is no notification channel {name:?}; see `temps notifications list`"
+        ))
+    })?;
+    keep_secrets(context, &mut request, stored)?;
+    let (channel, generated_secret) = parse_channel(context, &caller, request, Some(stored))?;
+    if !generated_secret.is_empty() && matches!(stored.receiver, Receiver::Webhook { .. }) {
+        return Err(invalid_argument("the stored signing secret cannot be read; give a new signing secret"));
+    }
+    // The command may switch the log format, which a request that changes nothing must not do.
+    let no_change = channel == NewChannel::from(stored)
+        || context.propose_change(&caller, Command::ChangeChannel(channel)).await?;
+    Ok(ChangeNotificationResponse { no_change })
+}
+
+/// Fills the request's empty secrets with the stored ones. A password goes only to the server it was given for.
+fn keep_secrets(
+    context: &ApiContext,
+    request: &mut AddNotificationRequest,
+    stored: &Channel,
+) -> ApiResult<()> {
+    let secret: ChannelSecret = merge::open(context, CHANNEL_PURPOSE, &stored.secret).unwrap_or_default();
+    let keep = |given: &mut String, stored: Option<String>| {
+        if given.is_empty() {
+            *given = stored.unwrap_or_default();
+        }
+    };
+    match (&mut request.receiver, &stored.receiver) {
+        (Some(RequestedReceiver::Slack(slack)), _) => keep(&mut slack.url, secret.url),
+        (Some(RequestedReceiver::Webhook(webhook)), _) => {
+            keep(&mut webhook.url, secret.url);
+            keep(&mut webhook.signing_secret, secret.signing_key);
+        }
+        (Some(RequestedReceiver::Email(email)), Receiver::Email { host, user: Some(user), .. })
+            if !email.user.is_empty() && email.password.is_empty() =>
+        {
+            let is_same_root = request.root.is_empty()
+                || stored.root_cert.as_ref().is_some_and(|root| root.trim() == request.root.trim());
+            if email.host != *host || email.user != *user || !is_same_root {
+                return Err(invalid_argument(
+                    "the stored password is not used with another server, user or root certificate; give the password again",
+                ));
+            }
+            keep(&mut email.password, secret.password);
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Validates a request. Also returns the signing secret, if one was generated.
+fn parse_channel(
+    context: &ApiContext,
+    caller: &Caller,
+    request: AddNotificationRequest,
+    stored: Option<&Channel>,
+) -> ApiResult<(NewChannel, String)> {
     let AddNotificationRequest { name, receiver, projects, topics, allow_private, root } = request;
     limits::check_text_length("the name", &name)?;
     limits::check_names("project name", projects.iter())?;
@@ -60,7 +133,7 @@ pub(crate) async fn add(
         Some(RequestedReceiver::Slack(slack)) => self::slack_destination(slack, private_network)?,
         Some(RequestedReceiver::Email(email)) => self::email_destination(email, private_network)?,
         Some(RequestedReceiver::Webhook(webhook)) => {
-            self::webhook_destination(context, &caller, webhook, private_network)?
+            self::webhook_destination(context, caller, webhook, private_network)?
         }
         None => {
             return Err(invalid_argument(
@@ -69,18 +142,16 @@ pub(crate) async fn add(
         }
     };
     let secret = serde_json::to_string(&destination.secret).map_err(|e| Status::internal(e.to_string()))?;
-    let secret = Seal::from_identity(&context.identity).seal(CHANNEL_PURPOSE, &secret);
     let channel = NewChannel {
         name,
         receiver: destination.receiver,
-        secret: secret.map_err(|e| Status::internal(e.to_string()))?,
+        secret: merge::seal(context, CHANNEL_PURPOSE, &secret, stored.map(|stored| &stored.secret))?,
         root_cert: Some(root).filter(|root| !root.is_empty()),
         projects: projects.into_iter().collect(),
         topics: self::parse_topics(&topics)?,
         allow_private,
     };
-    context.propose(&caller, Command::AddChannel(channel)).await?;
-    Ok(AddNotificationResponse { signing_secret: destination.generated_secret })
+    Ok((channel, destination.generated_secret))
 }
 
 /// Whether a notification receiver may have a private network address and be reached without TLS.

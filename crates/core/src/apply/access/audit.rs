@@ -160,6 +160,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
         }
         Command::Backups(BackupCommand::Protect { name }) => cluster_action("backup protect", name.clone()),
         Command::Backups(BackupCommand::SaveNow { name }) => cluster_action("backup save", name.clone()),
+        Command::DownloadBackup => cluster_action("backup download", String::new()),
         Command::SetRegistry(RegistryChange { host, login }) => {
             cluster_action(if login.is_some() { "registry set" } else { "registry remove" }, host.clone())
         }
@@ -191,6 +192,7 @@ fn describe_command(state: &ClusterState, command: &Command) -> Option<AuditActi
             cluster_action("address remove", address.clone())
         }
         Command::AddChannel(channel) => cluster_action("notification add", channel.name.clone()),
+        Command::ChangeChannel(channel) => cluster_action("notification change", channel.name.clone()),
         Command::RemoveChannel { name } => cluster_action("notification remove", name.clone()),
         Command::TestChannel { name } => cluster_action("notification test", name.clone()),
         Command::SetClusterDomain { name } => cluster_action("cluster domain set", name.clone()),

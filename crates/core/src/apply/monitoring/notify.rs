@@ -88,14 +88,28 @@ impl ApplyContext<'_> {
             return Ok(false);
         };
         validate_channel(request)?;
-        channel.receiver = request.receiver.clone();
-        channel.secret = request.secret.clone();
-        channel.root_cert.clone_from(&request.root_cert);
-        channel.allow_private = request.allow_private;
-        (channel.consecutive_failures, channel.retry_at) = (0, 0);
-        channel.refusals.clear();
-        channel.last_failure = None;
+        set_receiver(channel, request);
         Ok(true)
+    }
+
+    pub(in crate::apply) fn change_channel(&mut self, request: &NewChannel) -> ApplyResult {
+        validate_channel(request)?;
+        let id = self.find_channel_id(&request.name)?;
+        let Some(channel) = self.state.notifications.channels.get_mut(&id) else { return unchanged() };
+        let stored_type = channel.receiver.type_name();
+        if stored_type != request.receiver.type_name() {
+            return Err(invalid(format!(
+                "the channel {:?} has the type {stored_type}, which cannot be changed; add another channel",
+                request.name
+            )));
+        }
+        if NewChannel::from(&*channel) == *request {
+            return unchanged();
+        }
+        set_receiver(channel, request);
+        channel.projects.clone_from(&request.projects);
+        channel.topics.clone_from(&request.topics);
+        done()
     }
 
     pub(in crate::apply) fn remove_channel(&mut self, name: &str) -> ApplyResult {
@@ -366,6 +380,17 @@ fn expired_notifications(
             .is_none_or(|notification| notification.created_at.saturating_add(NOTIFICATION_TTL) <= clock)
     };
     channel.pending.keys().filter(is_expired).copied().collect()
+}
+
+/// Gives a channel a new receiver and credentials. Its earlier failures say nothing about them.
+fn set_receiver(channel: &mut Channel, request: &NewChannel) {
+    channel.receiver = request.receiver.clone();
+    channel.secret = request.secret.clone();
+    channel.root_cert.clone_from(&request.root_cert);
+    channel.allow_private = request.allow_private;
+    (channel.consecutive_failures, channel.retry_at) = (0, 0);
+    channel.refusals.clear();
+    channel.last_failure = None;
 }
 
 fn validate_channel(request: &NewChannel) -> Result<(), Rejection> {

@@ -226,16 +226,19 @@ fn random_access_command(rng: &mut StdRng) -> Access {
 
 fn random_channel_command(rng: &mut StdRng) -> Command {
     let name = format!("channel {}", random_number(rng));
+    let channel = NewChannel {
+        name: name.clone(),
+        receiver: Receiver::Webhook { host: "hooks.example".to_owned() },
+        secret: Redacted::default(),
+        root_cert: None,
+        projects: [].into(),
+        topics: [].into(),
+        allow_private: false,
+    };
     match rng.random_range(0..6) {
-        0 | 1 => Command::AddChannel(NewChannel {
-            name,
-            receiver: Receiver::Webhook { host: "hooks.example".to_owned() },
-            secret: Redacted::default(),
-            root_cert: None,
-            projects: [].into(),
-            topics: [].into(),
-            allow_private: false,
-        }),
+        0 | 1 => Command::AddChannel(channel),
+        5 if rng.random() => Command::ChangeChannel(NewChannel { allow_private: true, ..channel }),
+        5 if rng.random() => Command::DownloadBackup,
         2 => Command::TestChannel { name },
         3 => Command::RemoveChannel { name },
         4 if rng.random() => Command::Problems(random_problem_command(rng, name)),
