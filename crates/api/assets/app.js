@@ -24,6 +24,8 @@ const pad2 = (n) => String(n).padStart(2, "0");
 
 // Shows timestamps in the browser's time zone.
 function localizeTimes(page) {
+  const zone = page.querySelector("[data-zone]");
+  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
   for (const time of page.querySelectorAll("time[datetime]")) {
     const date = new Date(time.dateTime);
     if (Number.isNaN(date.getTime())) continue;
@@ -36,10 +38,9 @@ function localizeTimes(page) {
     const day = [date.getFullYear(), pad2(date.getMonth() + 1), pad2(date.getDate())].join("-");
     const isShort = time.dataset.style === "short" && date.toDateString() === new Date().toDateString();
     time.textContent = isShort ? clock : `${day} ${clock}`;
+    if (!zone) time.textContent += ` (${timeZone})`;
     time.title = time.dateTime;
   }
-  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
-  const zone = page.querySelector("[data-zone]");
   if (zone) zone.textContent = `Time zone: ${timeZone}`;
   // A time that the user enters is in the zone of the printed ones. A refused form keeps the zone that it had.
   for (const select of page.querySelectorAll("select[name=time_zone]")) {
@@ -251,7 +252,7 @@ function poll() {
 
 localizeTimes(document);
 // The page may be the response to a form. A reload or a refresh must fetch the page, and not repeat the form.
-history.replaceState(null, "", document.body.dataset.page + location.hash);
+if (document.body.dataset.page) history.replaceState(null, "", document.body.dataset.page + location.hash);
 document.addEventListener("submit", (event) => {
   const button = event.submitter;
   // Without JavaScript, the server shows a confirmation page instead.

@@ -309,6 +309,14 @@ impl Chrome {
         self.resize(viewport.width, 800)
     }
 
+    /// Sets the time zone of all following pages, such as `Asia/Tokyo`.
+    ///
+    /// # Errors
+    /// Fails if the browser does not know the zone.
+    pub fn set_time_zone(&self, zone: &str) -> Result {
+        self.devtools_command("Emulation.setTimezoneOverride", json!({ "timezoneId": zone })).map(drop)
+    }
+
     fn resize(&self, width: u32, height: u64) -> Result {
         let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.devtools_command("Emulation.setDeviceMetricsOverride", size).map(drop)

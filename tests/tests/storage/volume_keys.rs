@@ -164,7 +164,7 @@ fn volume_keys_work_between_mixed_versions() -> Result {
 fn rotate_in_dashboard(cluster: &Cluster) -> Result {
     let chrome = dashboard::sign_in(cluster, "ada", 0)?;
     chrome.open(&dashboard::url_at(cluster, 0, "/cluster"))?;
-    chrome.click_and_confirm("form[action='/volume-key'] button")?;
+    chrome.click_and_confirm("form[data-form=RotateVolumeKey] button")?;
     chrome.await_text("main", "It was changed at")
 }
 

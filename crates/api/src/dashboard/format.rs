@@ -7,7 +7,7 @@ use temps_wire::states::{DeploymentType, InstanceState, NodeState};
 pub(super) use temps_wire::wording::commit::format_summary as commit;
 pub(super) use temps_wire::wording::responses::{failed_share, last_result};
 
-pub(super) use super::time::time;
+pub(super) use super::time::{time, with_times};
 
 /// Returns the markup for one of the SVG icons that every page defines.
 pub(super) fn icon(name: &'static str) -> String {

@@ -29,9 +29,11 @@ mod lists;
 mod live;
 mod logs;
 mod nodes;
+mod notifications;
 mod outcome;
 mod phases;
 mod plot;
+mod previews;
 mod problems;
 mod projects;
 mod release;
@@ -92,7 +94,9 @@ pub(crate) fn routes(context: &ApiContext) -> Router<ApiContext> {
 fn actions() -> Router<ApiContext> {
     Router::new()
         .merge(access::actions())
-        // backups
+        .merge(cluster::actions())
+        .merge(notifications::actions())
+        .merge(previews::actions())
         .merge(deployments::actions())
         .merge(databases::actions())
         .merge(volumes::actions())
@@ -130,10 +134,6 @@ fn pages() -> Router<ApiContext> {
         .route("/cluster", get(cluster::cluster_page))
         .route("/nodes/join", post(nodes::create_join_token))
         .route("/backup", get(cluster::download_backup))
-        .route("/backups", post(cluster::update_backups))
-        .route("/volume-key", post(cluster::rotate_volume_key))
-        .route("/registries", post(cluster::update_registries))
-        .route("/certificate-authority", post(cluster::rotate_ca))
         .route("/nodes/{node}", get(nodes::detail_page))
         .route("/nodes/{node}/{action}", post(nodes::handle_action))
         .route("/databases", get(databases::list_page))
@@ -141,10 +141,8 @@ fn pages() -> Router<ApiContext> {
         .route("/domains", get(domains::list_page))
         .route("/domains/{name}", get(domains::verification_page))
         .route("/projects/{project}/{environment}/domains", get(domains::environment_page))
-        .route("/previews", get(lists::previews_page))
-        .route("/previews/{action}", post(lists::update_previews))
-        .route("/notifications", get(lists::notifications_page))
-        .route("/notifications/{action}", post(lists::update_notifications))
+        .route("/previews", get(previews::previews_page))
+        .route("/notifications", get(notifications::notifications_page))
         .merge(access::pages())
         .route(LIVE_PATH, get(live::stream_changes))
         .route("/health", get(|| async { "ok\n" }))
@@ -164,7 +162,8 @@ pub(crate) async fn html_not_found(request: Request, next: Next) -> Response {
         return response;
     }
     let mut page = PageError(Status::not_found(format!("there is no page {path}"))).render("/");
-    let policy = HeaderValue::from_static("default-src 'none'; style-src 'self'; img-src 'self'");
+    let policy =
+        HeaderValue::from_static("default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'");
     page.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
     page
 }

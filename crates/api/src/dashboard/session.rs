@@ -13,7 +13,7 @@ use http::header::COOKIE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use sha2::{Digest, Sha256};
-use temps_core::model::SESSION_COOKIE;
+use temps_core::model::{ClusterState, Role, SESSION_COOKIE};
 use temps_identity::token::{SessionSecret, hashes_equal};
 use temps_wire::serve::PeerAddress;
 use tonic::Status;
@@ -23,6 +23,7 @@ use super::error_page::PageError;
 use super::form::FormFields;
 use super::forms::{FormContext, Notice};
 use crate::auth::caller::Caller;
+use crate::auth::scope::Scope;
 use crate::auth::sessions;
 use crate::context::ApiContext;
 
@@ -44,6 +45,17 @@ impl Session {
     pub(super) fn with_secret(&self, secret: &SessionSecret) -> Self {
         let forms = FormContext { csrf_token: derive_csrf_token(secret), ..self.forms.clone() };
         Self { forms, ..self.clone() }
+    }
+
+    /// Returns the state to an admin of the cluster, for stored settings that the API's lists leave out.
+    pub(super) fn state_for_admin(&self) -> Result<Arc<ClusterState>, Status> {
+        self.context.authorize(
+            &self.caller,
+            Role::Admin,
+            Scope::Cluster,
+            "changing the cluster's settings",
+        )?;
+        Ok(self.context.ledger.state())
     }
 }
 

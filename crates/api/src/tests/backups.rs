@@ -37,6 +37,19 @@ async fn downloaded_backup_decrypts_with_recovery_key() {
         assert_eq!(backup.state.recovery_key, cluster.log.state().recovery_key);
         assert_eq!(backup.ca, cluster.nodes[0].identity.ca());
     }
+    let headers = [("idempotency-key", "the-same-key")];
+    for _ in 0..2 {
+        let path = "/api/v1/backup";
+        send(
+            &cluster,
+            TestRequest { token: Some(&token), method: "GET", path, body: None, headers: &headers },
+        )
+        .await;
+    }
+    let state = cluster.log.state();
+    let downloads = state.audit.entries.values().filter(|entry| entry.operation == "backup download");
+    let actors: Vec<_> = downloads.map(|entry| entry.actor.as_str()).collect();
+    assert_eq!(actors, ["anna", "admin", "admin", "admin"]);
 }
 
 /// Whoever knows the verifier can forge a backup.
@@ -178,26 +191,38 @@ async fn key_can_be_replaced_while_the_bucket_refuses_the_stored_one_too() {
     }
 }
 
-/// Sends the request, and records `outcome` for each backup that it makes due, as the leader would.
+/// Sends the request, and records `outcome` for each backup that it makes due.
 pub(super) async fn add(
     cluster: &Cluster,
     request: &AddBackupPlaceRequest,
     outcome: Result<(), &str>,
 ) -> Result<(), String> {
+    let client = cluster.client();
+    let response = with_leader(cluster, &request.name, outcome, client.send(request, Api::add_backup_place));
+    response.await.map(drop).map_err(|e| e.to_string())
+}
+
+/// Awaits `request`, and meanwhile records `outcome` for each backup to `name` that is due, as the leader would.
+pub(super) async fn with_leader<T>(
+    cluster: &Cluster,
+    name: &str,
+    outcome: Result<(), &str>,
+    request: impl Future<Output = T>,
+) -> T {
     let mut changes = cluster.log.changes();
     let leader = async {
         while changes.changed().await.is_ok() {
             let state = cluster.log.state();
-            if state.backup_destinations.get(&request.name).is_some_and(|d| d.due_at <= state.clock) {
+            if state.backup_destinations.get(name).is_some_and(|d| d.due_at <= state.clock) {
                 let outcome = outcome.map(|()| SavedBackup::default()).map_err(str::to_owned);
-                let name = request.name.clone();
-                cluster.write(Command::Backups(BackupCommand::Attempted { name, outcome })).await;
+                cluster
+                    .write(Command::Backups(BackupCommand::Attempted { name: name.to_owned(), outcome }))
+                    .await;
             }
         }
     };
-    let client = cluster.client();
     tokio::select! {
-        response = client.send(request, Api::add_backup_place) => response.map(drop).map_err(|e| e.to_string()),
+        response = Box::pin(request) => response,
         () = leader => panic!("the log has closed"),
     }
 }

@@ -1,6 +1,7 @@
 mod access;
 mod account;
 mod assets;
+mod backups;
 mod databases;
 mod deployments;
 mod domains;
@@ -10,6 +11,7 @@ mod lists;
 mod logs_page;
 mod names;
 mod nodes;
+mod notifications;
 mod previews;
 mod volumes;
 
@@ -324,10 +326,6 @@ async fn error_page_preserves_form_input() {
     ] {
         assert!(response.text.contains(part), "{part} is not in {}", response.text);
     }
-    let secret_fields =
-        [("word", token), ("name", "a b".to_owned()), ("url", "https://CANARY.example".to_owned())];
-    let response = anna_browser.post("/notifications/add", &secret_fields, &[]).await;
-    assert!(response.status >= 400 && !response.text.contains("CANARY"), "{}", response.text);
 }
 
 #[tokio::test]

@@ -29,6 +29,7 @@ pub(super) struct Control {
     pub(super) is_required: bool,
     pub(super) is_secret: bool,
     pub(super) is_numeric: bool,
+    pub(super) is_address: bool,
     pub(super) autocomplete: Option<&'static str>,
     /// Parts of the API's messages that concern this control, including the CLI's flag for it.
     pub(super) subjects: &'static [&'static str],
@@ -90,8 +91,15 @@ impl<T: Text> Field<T> {
     }
 
     fn of_kind(kind: Kind, label: impl Into<String>) -> Self {
-        let (is_required, is_secret) = (T::IS_REQUIRED, T::IS_SECRET);
-        Self::new(vec![Control { kind, label: label.into(), is_required, is_secret, ..Control::default() }])
+        let (is_required, is_secret, is_address) = (T::IS_REQUIRED, T::IS_SECRET, T::IS_ADDRESS);
+        Self::new(vec![Control {
+            kind,
+            label: label.into(),
+            is_required,
+            is_secret,
+            is_address,
+            ..Control::default()
+        }])
     }
 }
 

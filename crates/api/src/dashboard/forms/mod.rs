@@ -10,21 +10,25 @@
 //!
 //! The names of the fields that this module adds contain a colon, so no struct can have them.
 
+mod address;
 mod confirm;
 mod field;
 mod input;
 mod outcome;
 mod refusal;
 mod sealed;
+mod stored;
 mod submit;
 mod value;
 mod view;
 
+pub(super) use address::Address;
 pub(super) use confirm::{Answer, Question};
 pub(super) use field::Field;
 pub(super) use input::Input;
 pub(super) use outcome::{Done, Notice, SECRET_PATH, secret_page};
 pub(super) use refusal::{Refusal, Refused};
+pub(super) use stored::Stored;
 pub(super) use submit::FormRoutes;
 pub(super) use value::{Edit, FieldError, Pem, Secret, Text, Value, Verbatim, Words};
 pub(super) use view::{Button, FormContext, FormView};

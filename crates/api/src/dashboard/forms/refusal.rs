@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tonic::{Code, Status};
 
 use super::Form;
+use super::address::without_login;
 use super::field::{Control, Kind};
 use super::input::{ID_FIELD, Input};
 use super::value::{FieldError, shown_field};
@@ -102,6 +103,9 @@ impl Refused {
         self.is_shown.store(true, Ordering::Relaxed);
         for control in controls.iter_mut() {
             control.values = self.input.all(&control.name).to_vec();
+            if control.is_address {
+                control.values.iter_mut().for_each(|value| *value = without_login(value));
+            }
             if let Some(shown) = &mut control.shown {
                 *shown = self.input.all(&shown_field(&control.name)).to_vec();
             }

@@ -26,6 +26,8 @@ pub(in crate::dashboard) trait Text: Sized {
     const IS_REQUIRED: bool = true;
     /// Whether spaces around the input are removed.
     const IS_TRIMMED: bool = true;
+    /// Whether a login in the input is removed before a refused form shows it again.
+    const IS_ADDRESS: bool = false;
 
     /// The error is a sentence that says what to enter.
     fn parse(text: &str) -> Result<Self, String>;
@@ -119,6 +121,7 @@ impl<T: Text> Text for Option<T> {
     const IS_SECRET: bool = T::IS_SECRET;
     const IS_REQUIRED: bool = false;
     const IS_TRIMMED: bool = T::IS_TRIMMED;
+    const IS_ADDRESS: bool = T::IS_ADDRESS;
 
     fn parse(text: &str) -> Result<Self, String> {
         Some(text).filter(|text| !text.is_empty()).map(T::parse).transpose()

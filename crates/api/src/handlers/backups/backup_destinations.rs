@@ -26,7 +26,7 @@ pub(crate) async fn add(
     caller: Caller,
     request: AddBackupPlaceRequest,
 ) -> ApiResult<BackupPlaceChanged> {
-    let AddBackupPlaceRequest { name, to, endpoint, region, access_key, secret_key, .. } = &request;
+    let AddBackupPlaceRequest { name, to, .. } = &request;
     limits::check_text_length("the name", name)?;
     let state = context.read_fresh().await?;
     let stored = state.backup_destinations.get(name);
@@ -35,10 +35,7 @@ pub(crate) async fn add(
             "there is no backup destination {name:?}; to add it, name its bucket or directory with --to"
         )));
     }
-    let given = Location { to, endpoint, region, access_key, secret_key };
-    let stored_to = stored.map(|stored| stored.target.to_string()).unwrap_or_default();
-    let location = stored.map_or(given, |stored| given.or(&stored.target, &stored_to));
-    let target = location.parse().map_err(Status::invalid_argument)?;
+    let target = requested_target(&request, stored)?;
     let is_write_only = request.is_write_only.unwrap_or(stored.is_some_and(|stored| stored.is_write_only));
     let interval = match request.every_ms {
         0 => stored.map_or(DAY, |stored| stored.interval),
@@ -82,8 +79,20 @@ pub(crate) async fn add(
     }
 }
 
+/// Returns the location and the key that a destination has after the request.
+pub(crate) fn requested_target(
+    request: &AddBackupPlaceRequest,
+    stored: Option<&StoredDestination>,
+) -> ApiResult<BackupTarget> {
+    let AddBackupPlaceRequest { to, endpoint, region, access_key, secret_key, .. } = request;
+    let given = Location { to, endpoint, region, access_key, secret_key };
+    let stored_to = stored.map(|stored| stored.target.to_string()).unwrap_or_default();
+    let location = stored.map_or(given, |stored| given.or(&stored.target, &stored_to));
+    location.parse().map_err(Status::invalid_argument)
+}
+
 /// Fails if the cluster would refuse `change`, so that nothing is tested or accepted in vain.
-fn check(state: &ClusterState, caller: &Caller, change: &BackupCommand) -> ApiResult<()> {
+pub(crate) fn check(state: &ClusterState, caller: &Caller, change: &BackupCommand) -> ApiResult<()> {
     let entry = Entry {
         version: state.format().0,
         clock: state.clock,

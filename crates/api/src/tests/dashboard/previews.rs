@@ -8,7 +8,9 @@ use tokio::time::timeout;
 
 use super::super::cluster::{Cluster, deploy, deploy_request};
 use super::super::http::{TestRequest, send};
-use super::lists::{DashboardUser, assert_contains};
+use super::Browser;
+use super::forms::Outcome;
+use super::lists::assert_contains;
 use crate::auth::caller::Caller;
 use crate::operations::Operations;
 use crate::tests::timers::HANG_TIMEOUT;
@@ -81,25 +83,71 @@ async fn fork_pull_request_waits_for_approval() {
         pull_requests: [(7, pull_request)].into(),
     };
     cluster.write(Command::Repositories(poll_result)).await;
-    let user = DashboardUser::sign_in(&cluster).await;
-    let page = user.page("/previews").await;
+    let browser = Browser::sign_in(&cluster).await;
+    let page = browser.get("/previews").await.text;
     assert_contains(
         &page,
         &["Pull request 7 of shop comes from a fork", &format!("commit <code>{commit}</code>")],
     );
     assert_contains(&page, &["https://github.com/ann/shop"]);
     assert!(!page.contains("<script>alert"), "untrusted text is escaped");
-    let fields = [("project", "shop"), ("number", "7"), ("commit", commit.as_str())];
-    assert_contains(
-        &user.submit_and_follow("/previews/approve", &fields).await,
-        &["The pull request is being built."],
-    );
+    let outcome = browser.submit("/previews", "ApprovePreview", &[("commit", &commit)]).await;
+    outcome.done("of pull request 7 of shop will be built.");
     let state = cluster.log.state();
     assert!(state.repositories.values().next().unwrap().pull_requests[&7].may_build());
-    assert_contains(
-        &user.submit_and_follow("/previews/disconnect", &fields[..1]).await,
-        &["No repositories are connected."],
-    );
+    browser.submit("/previews", "SyncRepository", &[]).await.done("checking the repository of shop");
+    let outcome = browser.submit("/previews", "DisconnectRepository", &[]).await;
+    let outcome = outcome.asked("Stop deploying shop from https://github.com/ann/shop").done("disconnected");
+    assert_contains(&outcome.page, &["No repositories are connected."]);
+}
+
+#[tokio::test]
+async fn a_refused_connection_shows_no_credentials() {
+    let cluster = Cluster::start(1).await;
+    cluster.create_project("shop").await;
+    let browser = Browser::sign_in(&cluster).await;
+    for (url, field, message, kept) in [
+        ("https://ann:CANARY@github.com/ann/shop", "url", "credentials", "https://github.com/ann/shop"),
+        ("https://github.com", "url", "not a repository URL", "https://github.com"),
+        ("git.example.com/ann/shop", "forge", "cannot detect", "git.example.com/ann/shop"),
+        ("http://github.com/ann/shop", "allow_private", "https://", "http://github.com/ann/shop"),
+    ] {
+        let outcome =
+            browser.submit("/previews", "SaveRepository", &[("url", url), ("token", "CANARY")]).await;
+        let page = outcome.refused(field, message).page;
+        assert!(page.contains(&format!("value=\"{kept}\"")) && !page.contains("CANARY"), "{page}");
+    }
+    let values = [("url", "github.com/ann/shop"), ("token", "CANARY")];
+    save(&cluster, &browser, &values, Some("no access")).await.refused("token", "cannot be read: no access");
+    assert!(cluster.log.state().repositories.is_empty());
+    let outdated = browser.fill("/previews", "SaveRepository", &values).await;
+    assert!(save(&cluster, &browser, &values, None).await.secret().contains("/hooks/shop"));
+    browser.send(&outdated).await.refused("", "has been changed meanwhile");
+}
+
+#[tokio::test]
+async fn a_repository_is_changed_from_its_stored_values() {
+    let cluster = Cluster::start(1).await;
+    connect_repository(&cluster).await;
+    let browser = Browser::sign_in(&cluster).await;
+    let save = async |values: &[(&str, &str)]| save(&cluster, &browser, values, None).await;
+    let stored = || cluster.log.state().repositories.values().next().unwrap().clone();
+    let before = stored();
+    save(&[]).await.done("Nothing was changed");
+    assert_eq!(stored(), before);
+    let outcome = save(&[("directory", "web")]).await.asked("from the directory /web");
+    outcome.asked("admin connected this repository").done("The repository of shop was changed.");
+    assert_eq!((stored().directory, stored().url), ("web".to_owned(), before.url));
+    save(&[("directory", "")]).await.done("was changed");
+    assert_eq!(stored().directory, "");
+    let url = ("url", "https://github.com/ann/blog");
+    save(&[url]).await.refused("token", "give the token");
+    save(&[url, ("token", "new")]).await.asked("instead of https://github.com/ann/shop").done("was changed");
+    let app = [("app_id", "123"), ("app_key", "-----BEGIN RSA PRIVATE KEY-----")];
+    save(&app).await.asked("Replace the credentials").done("was changed");
+    assert_eq!(stored().app_id.as_deref(), Some("123"));
+    save(&[("token", "again")]).await.done("was changed");
+    assert_eq!((stored().app_id, stored().url.as_str()), (None, url.1));
 }
 
 #[tokio::test]
@@ -120,7 +168,7 @@ async fn repository_does_not_start_a_stopped_environment() {
 async fn connects_an_app_and_shows_its_problems() {
     let cluster = Cluster::start(1).await;
     cluster.create_project("shop").await;
-    let user = DashboardUser::sign_in(&cluster).await;
+    let browser = Browser::sign_in(&cluster).await;
     let request = ConnectRepositoryRequest {
         project: "shop".to_owned(),
         url: "acme.ghe.com/ann/shop".to_owned(),
@@ -148,7 +196,34 @@ async fn connects_an_app_and_shows_its_problems() {
         .write(Command::Repositories(RepositoryCommand::SetProblems { project: "shop".to_owned(), problems }))
         .await;
     assert_contains(
-        &user.page("/previews").await,
+        &browser.get("/previews").await.text,
         &["GitHub App 123", "not checked yet", "branch main", "the disk is full"],
     );
+}
+
+/// Submits a repository's form, and meanwhile records the result of its first poll, as the leader would.
+async fn save(
+    cluster: &Cluster,
+    browser: &Browser<'_>,
+    values: &[(&str, &str)],
+    failure: Option<&str>,
+) -> Outcome {
+    let mut changes = cluster.log.changes();
+    let leader = async {
+        while changes.changed().await.is_ok() {
+            if cluster.log.state().repositories.values().any(|r| !r.refs_listed && r.failure.is_none()) {
+                let result = RepositoryCommand::Polled {
+                    project: "shop".to_owned(),
+                    heads: failure.map_or_else(|| Ok([].into()), |reason| Err(reason.to_owned())),
+                    initial_branch: None,
+                    pull_requests: [].into(),
+                };
+                cluster.write(Command::Repositories(result)).await;
+            }
+        }
+    };
+    tokio::select! {
+        outcome = Box::pin(browser.submit("/previews", "SaveRepository", values)) => outcome,
+        () = leader => panic!("the log has closed"),
+    }
 }

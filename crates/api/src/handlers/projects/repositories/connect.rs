@@ -240,11 +240,9 @@ fn parse_api_url(forge: Forge, input: &str) -> ApiResult<String> {
 /// `git@github.com:ann/shop.git`.
 fn parse_url(input: &str) -> ApiResult<(String, String)> {
     let input = input.trim().trim_end_matches('/');
-    let invalid_url_error = || {
-        Status::invalid_argument(format!(
-            "{input:?} is not a repository URL; use the form https://github.com/ann/shop"
-        ))
-    };
+    // The input is not quoted, because it may contain a password.
+    let invalid_url_error =
+        || Status::invalid_argument("this is not a repository URL; use the form https://github.com/ann/shop");
     let full_url = match input.strip_prefix("git@").and_then(|rest| rest.split_once(':')) {
         Some((host, path)) => format!("https://{host}/{path}"),
         None if !input.contains("://") => format!("https://{input}"),
@@ -277,10 +275,13 @@ mod tests {
                 "{input}"
             );
         }
-        for invalid_url in
-            ["shop", "https://github.com", "ssh://git@host/x", "https://ann:secret@github.com/ann/shop"]
-        {
-            assert!(parse_url(invalid_url).is_err(), "{invalid_url}");
+        for invalid_url in [
+            "shop",
+            "https://github.com",
+            "ssh://ann:secret@host/x",
+            "https://ann:secret@github.com/ann/shop",
+        ] {
+            assert!(!parse_url(invalid_url).unwrap_err().message().contains("secret"), "{invalid_url}");
         }
     }
 }
