@@ -1,7 +1,7 @@
 //! The things that exist, as options of a form. Each list has only what the user may change.
 
 use temps_core::model::Role;
-use temps_wire::proto::{ListProjectsRequest, StatusRequest};
+use temps_wire::proto::{ListDatabasesRequest, ListProjectsRequest, StatusRequest};
 
 use super::forms::Text;
 use super::session::Session;
@@ -57,12 +57,23 @@ pub(super) async fn projects(session: &Session) -> ApiResult<Options> {
     Ok(names.filter(may_deploy).map(|name| (name.clone(), name)).collect())
 }
 
-/// Returns the environments of those projects. A project that has none yet offers its production environment.
+/// Returns those of [`projects`] that are not managed databases.
+pub(super) async fn applications(session: &Session) -> ApiResult<Options> {
+    let databases =
+        Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {})
+            .await?
+            .databases;
+    let mut projects = projects(session).await?;
+    projects.retain(|(name, _)| databases.iter().all(|database| database.name != *name));
+    Ok(projects)
+}
+
+/// Returns the environments of the applications. A project that has none yet offers its production environment.
 pub(super) async fn environments(session: &Session) -> ApiResult<Options> {
     let status =
         Operations::status(&session.context, session.caller.clone(), StatusRequest::default()).await?;
     let mut targets = Vec::new();
-    for (project, _) in projects(session).await? {
+    for (project, _) in applications(session).await? {
         let own = status.environments.iter().filter(|env| env.project == project);
         let names: Vec<_> = own.map(|env| env.environment.as_str()).collect();
         let names = if names.is_empty() { vec!["production"] } else { names };

@@ -73,10 +73,12 @@ async fn every_kind_sends_its_notification() {
     for_each_kind(async |_, healthy, row| notifications::check(&healthy, row)).await;
 }
 
-/// Serves the state of three nodes that have a problem of this kind.
+/// Returns three nodes. The first has a problem of this kind in its state, and the others take its uploads.
 pub(super) async fn cluster_with(kind: ProblemKind) -> Cluster {
-    let cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start(3).await;
     let mut world = World::healthy(&cluster).await;
     world.cause(kind);
-    cluster.serve_state(world.state).await
+    let mut served = cluster.serve_state(world.state).await;
+    served.nodes.extend(cluster.nodes.drain(1..));
+    served
 }

@@ -10,7 +10,7 @@ use temps_wire::proto::{
 use temps_wire::wording::databases as wording;
 use tonic::Code;
 
-use super::{get, list};
+use super::get;
 use crate::dashboard::choices::{self, Options, Target};
 use crate::dashboard::format;
 use crate::dashboard::forms::{Action, Answer, Button, Done, Field, Question, Refusal, Text, form};
@@ -160,12 +160,8 @@ pub(super) fn link_to(Target { project, environment }: Target, variable: String)
 pub(super) async fn applications(session: &Session) -> ApiResult<Options> {
     let status =
         Operations::status(&session.context, session.caller.clone(), StatusRequest::default()).await?;
-    let databases = list(session).await?.databases;
     let mut options = Options::new();
-    for (project, _) in choices::projects(session).await? {
-        if databases.iter().any(|database| database.name == project) {
-            continue;
-        }
+    for (project, _) in choices::applications(session).await? {
         let own = status.environments.iter().filter(|env| env.project == project && !env.preview);
         let mut names: BTreeSet<_> = own.map(|env| env.environment.as_str()).chain(["production"]).collect();
         names.remove(PREVIEW_ENVIRONMENT);

@@ -69,7 +69,8 @@ struct DatabasePage {
 }
 
 pub(super) async fn list_page(session: Session) -> PageResult {
-    let ListDatabasesResponse { databases, removed } = list(&session).await?;
+    let ListDatabasesResponse { databases, removed } =
+        Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {}).await?;
     render(&ListPage {
         layout: Layout::new(&session, LIST_PATH).await,
         databases,
@@ -93,10 +94,6 @@ pub(super) async fn database_page(Path(name): Path<String>, session: Session) ->
         applications: links::applications(&session).await?,
         destinations: options::destinations(&session).await?,
     })
-}
-
-async fn list(session: &Session) -> ApiResult<ListDatabasesResponse> {
-    Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {}).await
 }
 
 async fn get(session: &Session, name: &str) -> ApiResult<Database> {

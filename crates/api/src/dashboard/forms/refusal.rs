@@ -166,7 +166,8 @@ pub(super) fn without_flags(message: &str, controls: &[Control]) -> String {
     let mut text = String::new();
     let clauses = message.split_inclusive("; ").flat_map(|part| part.split_inclusive(". "));
     for (index, clause) in clauses.flat_map(|part| part.split_inclusive('\n')).enumerate() {
-        let is_command = clause.contains("`temps ");
+        let mut commands = clause.split("`temps ").skip(1).filter_map(|rest| rest.split('`').next());
+        let is_command = commands.any(|command| flags(command).next().is_some());
         if index > 0 && flags(clause).any(|flag| is_command || label(flag).is_none()) {
             continue;
         }
@@ -219,6 +220,7 @@ mod tests {
                 Some(0),
                 "it exists. Nothing is lost.",
             ),
+            ("no; see `temps x`, or use --ca-file", Some(2), "no; see `temps x`, or use “Root certificate”"),
             ("--max-age is too long", None, "“max age” is too long"),
             ("no -----BEGIN line in xn--bcher-kva", None, "no -----BEGIN line in xn--bcher-kva"),
         ] {

@@ -46,6 +46,8 @@ async fn refusals_of_a_new_database_are_beside_their_fields() {
     browser.submit(LIST, "CreateDatabase", &values[..1]).await.refused("name", "already the name");
     let page = browser.get(LIST).await.text;
     assert!(page.contains("value=\"shop/preview\"") && !page.contains("value=\"orders/"), "{page}");
+    let page = browser.get("/domains").await.text;
+    assert!(page.contains("value=\"shop/production\"") && !page.contains("value=\"orders/"), "{page}");
 
     let cache = [("engine", "valkey"), ("name", "pages"), ("cache", "on"), ("target", "shop/preview")];
     browser.submit(LIST, "CreateDatabase", &cache).await.done("shop (preview) gets the secret REDIS_URL");
@@ -63,7 +65,7 @@ async fn a_link_replaces_a_value_only_after_a_question() {
     browser
         .submit(LIST, "CreateDatabase", &[("name", "orders"), target])
         .await
-        .refused("variable", "already set");
+        .refused("", "Secret for the URL: DATABASE_URL is already set");
     browser.submit(LIST, "CreateDatabase", &[("name", "orders")]).await.done("is being created");
     let remove = browser.fill(PAGE, "RemoveDatabase", &[]).await;
     let unlink_old = browser.fill("/databases/old", "UnlinkDatabase", &[]).await;

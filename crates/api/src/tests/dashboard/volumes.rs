@@ -16,7 +16,8 @@ async fn finish_backup(cluster: &Cluster, id: &str, taken_at: u64) {
     let set = state.volumes.values().next().unwrap();
     let task = set.task.as_ref().unwrap();
     let snapshot = Snapshot { id: id.to_owned(), taken_at, bytes: 1, volumes: ["data".to_owned()].into() };
-    let (environment, result) = (set.id, Ok(vec![snapshot]));
+    let earlier = set.backups.iter().map(|backup| backup.snapshot.clone());
+    let (environment, result) = (set.id, Ok([snapshot].into_iter().chain(earlier).collect()));
     cluster
         .write(Command::Volumes(VolumeCommand::Finished {
             environment,
