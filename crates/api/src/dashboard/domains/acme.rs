@@ -1,9 +1,11 @@
 //! The forms of the account with an ACME server.
 
+use temps_core::model::Role;
 use temps_wire::proto::{Acme, AcmeDns, SetAcmeRequest};
 use temps_wire::wording::{acme, address};
 
 use super::actions::list;
+use crate::auth::scope::Scope;
 use crate::dashboard::forms::{
     Action, Answer, Button, Done, Edit, Field, Pem, Question, Refusal, Secret, Text, Words, form,
 };
@@ -60,9 +62,15 @@ fn dns_providers() -> impl Iterator<Item = (&'static str, &'static str)> {
     [("", "None: use the HTTP challenge")].into_iter().chain(DNS_PROVIDERS.iter().map(|name| (*name, *name)))
 }
 
+/// Returns the account to a user who may change it.
+async fn stored_account(session: &Session) -> Result<Option<Acme>, Refusal> {
+    session.context.authorize(&session.caller, Role::Admin, Scope::Cluster, "setting the ACME server")?;
+    Ok(list(session).await?.acme)
+}
+
 impl Action for SetAcme {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        match (list(session).await?.acme, self.is_new) {
+        match (stored_account(session).await?, self.is_new) {
             (Some(_), true) => Err(Refusal::outdated("automatic certificates have been set up meanwhile")),
             (None, false) => Err(Refusal::outdated("automatic certificates have been stopped meanwhile")),
             (Some(account), false) if self.directory.is_changed => {
@@ -121,7 +129,7 @@ impl Action for SetAcme {
         {
             return Ok(Done::unchanged());
         }
-        let account = list(session).await?.acme.unwrap_or_default();
+        let account = stored_account(session).await?.unwrap_or_default();
         Ok(Done::new(format!("The account was saved. {}", acme::describe(&account))))
     }
 }
@@ -136,7 +144,7 @@ form! {
 
 impl Action for StopAcme {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        let account = list(session).await?.acme;
+        let account = stored_account(session).await?;
         let account = account.ok_or_else(|| Refusal::outdated("certificates are no longer ordered"))?;
         let question = Question::new(format!("Stop ordering certificates from {}", account.directory));
         Ok(Some(
