@@ -115,14 +115,16 @@ fn values_from_the_dashboard_arrive_byte_for_byte() -> Result {
         cluster.deploy_ok(&App::quick("v1")?)?;
         let chrome = sign_in(cluster, "dora", 0)?;
         let mut expected = Values::new();
-        for (way, form) in [("VARIABLE", "variables"), ("SECRET", "secrets"), ("CORRECTED", "variables")] {
+        for (way, form) in
+            [("VARIABLE", "SetVariable"), ("SECRET", "SetSecret"), ("CORRECTED", "SetVariable")]
+        {
             // The form for secrets does not accept an empty value.
             for (name, value) in awkward_values(way).into_iter().filter(|(name, _)| name != "SECRET_EMPTY") {
                 chrome.open(&url_at(cluster, 0, "/projects/hello/production/variables"))?;
-                let form = format!("form[action$='/{form}']:has(textarea)");
+                let form = format!("form[data-form={form}]");
                 if way == "CORRECTED" {
                     submit(&chrome, &form, &json!({ "name": "not valid", "value": value }))?;
-                    submit(&chrome, ".dialog form", &json!({ "name": name }))?;
+                    submit(&chrome, &form, &json!({ "name": name }))?;
                 } else {
                     submit(&chrome, &form, &json!({ "name": name, "value": value }))?;
                 }
@@ -130,7 +132,7 @@ fn values_from_the_dashboard_arrive_byte_for_byte() -> Result {
                 expected.insert(name, value.replace("\r\n", "\n"));
             }
         }
-        submit(&chrome, "form[action$='/values']", &json!({}))?;
+        submit(&chrome, "form[data-form=ShowValues]", &json!({}))?;
         let shown = chrome.evaluate(
             "return Object.fromEntries([...document.querySelectorAll('tbody tr')]
                  .map(row => [...row.cells].map(cell => cell.textContent)))",

@@ -70,7 +70,7 @@ fn dashboard_fails_over_when_its_node_is_lost() -> Result {
         // Form input survives live updates of the page.
         chrome.open(&url_at(cluster, serving_node, "/projects/seen/production/variables"))?;
         chrome.fill_input("textarea[name=value]", "half typed")?;
-        chrome.click("form[action='/projects/seen/production/variables'] label")?;
+        chrome.click("form[data-form=SetVariable] label")?;
         cluster.cli().json(&["env", "set", "-p", "seen", "MEANWHILE=1"])?;
         chrome.await_text("main", "MEANWHILE")?;
         check_eq!(
@@ -147,7 +147,7 @@ fn dashboard_reports_lost_quorum_and_signs_out_disabled_user() -> Result {
         let leader = cluster.leader()?;
         let chrome = sign_in(cluster, "olga", leader)?;
         cluster.deploy_ok(&App::named("lonely", "v1")?)?;
-        let scale_form = "form[action='/projects/lonely/production/scale']";
+        let scale_form = "form[data-form=Scale]";
         chrome.open(&url_at(cluster, leader, "/projects/lonely/production"))?;
         chrome.await_text("main", "lonely")?;
         for other in (0..cluster.nodes.len()).filter(|node| *node != leader) {
@@ -156,10 +156,9 @@ fn dashboard_reports_lost_quorum_and_signs_out_disabled_user() -> Result {
         chrome.await_text(".strip", "No quorum: data may be stale and changes are disabled")?;
         chrome.await_text("main", "lonely")?;
         chrome.click(".more summary")?;
-        chrome.fill_input(&format!("{scale_form} input[type=number]"), "4")?;
+        chrome.fill_input(&format!("{scale_form} input[name='instances.web']"), "4")?;
         chrome.click(&format!("{scale_form} button"))?;
-        chrome.await_text("h1", "Service unavailable")?;
-        chrome.await_text("main a", "Back to the page")?;
+        chrome.await_text(".errors", "this node has no quorum")?;
         chrome.open(&url_at(cluster, leader, "/projects/lonely/production"))?;
         chrome.await_text(".strip", "No quorum")?;
         cluster.heal()?;

@@ -10,7 +10,6 @@ mod availability;
 mod canvas;
 mod choices;
 mod cluster;
-mod command;
 mod confirm;
 mod databases;
 mod deployments;
@@ -102,27 +101,23 @@ fn actions() -> Router<ApiContext> {
         .merge(volumes::actions())
         .merge(jobs::actions())
         .merge(domains::actions())
-
-    // nodes
-
-    // projects
+        // nodes
+        .merge(environment::actions())
+        .merge(projects::actions())
 }
 
 fn pages() -> Router<ApiContext> {
     Router::new()
         .route("/", get(home::home_page))
         .route("/deploy", get(image::deploy_form))
-        .route("/projects", post(projects::create))
         .route("/projects/{project}", get(environment::redirect_to_default_environment))
         .route("/projects/{project}/{environment}", get(environment::overview_page))
         .route("/projects/{project}/{environment}/deployments", get(deployments::list_for_environment))
         .route("/projects/{project}/{environment}/logs", get(logs::environment_logs))
         .route("/projects/{project}/{environment}/jobs", get(jobs::list_page))
         .route("/projects/{project}/{environment}/volumes", get(volumes::list_page))
-        .route(
-            "/projects/{project}/{environment}/{action}",
-            get(environment::tab_page).post(projects::handle_action),
-        )
+        .route("/projects/{project}/{environment}/variables", get(environment::variables_page))
+        .route("/projects/{project}/{environment}/settings", get(environment::settings_page))
         .route("/deployments", get(deployments::list_page))
         .route("/deployments/{number}", get(deployments::detail_page))
         .route("/deployments/{number}/log", get(logs::build_log))

@@ -1,8 +1,6 @@
 //! The forms that start a deployment. Each first shows what it would change, and acts once that is confirmed.
 
 use askama::Template;
-use temps_core::model::Role;
-use temps_core::releasing::{Harm, Scaling};
 use temps_wire::proto::{
     Accepted, Comparison, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest,
 };
@@ -13,7 +11,6 @@ use super::form::FormFields;
 use super::{PageResult, render};
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
-use crate::handlers::deployments::comparison::harm_to_proto;
 use crate::operations::Operations;
 use crate::result::ApiResult;
 
@@ -51,24 +48,6 @@ fn inputs(fields: &FormFields) -> Vec<(&str, &str)> {
         .with_prefix("")
         .filter(|(name, _)| *name != SEEN_FIELD && !name.starts_with(ACCEPT_PREFIX))
         .collect()
-}
-
-/// Returns a page that asks about the harms of stopping or scaling, unless the form has accepted them all.
-pub(super) fn confirm_scaling(
-    context: &ApiContext,
-    caller: &Caller,
-    (project, environment, action): (&str, &str, &str),
-    scaling: Scaling<'_>,
-    fields: &FormFields,
-) -> Option<PageResult> {
-    caller.grant.project_role(project).filter(|role| *role >= Role::Deployer)?;
-    let harms = scaling.harms(&context.ledger.state(), project, environment, &accepted_harms(fields));
-    let comparison = Comparison { harms: harms.iter().map(harm_to_proto).collect(), ..Comparison::default() };
-    let verb = if matches!(scaling, Scaling::Stop) { "Stop" } else { "Scale" };
-    let (question, path) =
-        (format!("{verb} {project} / {environment}"), format!("/projects/{project}/{environment}/{action}"));
-    let page = ConfirmationPage { question, problem: None, comparison, path: &path, fields: inputs(fields) };
-    Harm::refusal(&harms).map(|_| render(&page))
 }
 
 impl ReleaseForm {

@@ -88,14 +88,13 @@ async fn runs_a_command_with_the_release_of_a_deployment_or_says_why_not() {
 
     let browser = Browser::sign_in(&cluster).await;
     assert!(browser.get("/projects/shop/production").await.text.contains("<option value=\"1\">#1"));
-    let token = browser.csrf_token("/projects/shop/production").await;
-    for (deployment, expected) in
-        [("1", "n1 ls"), ("2", "has no deployment #2"), ("x", "a deployment number")]
-    {
-        let fields = [("word", token.clone()), ("command", "ls".into()), ("deployment", deployment.into())];
-        let page = browser.post("/projects/shop/production/run", &fields, &[]).await.text;
-        assert!(page.contains(expected), "{page}");
-    }
+    let run = async |deployment| {
+        let values = [("command", "ls"), ("deployment", deployment)];
+        browser.submit("/projects/shop/production", "RunCommand", &values).await
+    };
+    assert!(run("1").await.page.contains("n1 ls"));
+    run("2").await.refused("deployment", "has no deployment #2");
+    run("x").await.refused("deployment", "whole number");
 
     type Change = fn(&mut Node);
     let changes: [(Change, &str); 2] = [

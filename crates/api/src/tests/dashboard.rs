@@ -5,6 +5,7 @@ mod backups;
 mod databases;
 mod deployments;
 mod domains;
+mod environment;
 pub(super) mod forms;
 mod jobs;
 mod lists;
@@ -13,6 +14,7 @@ mod names;
 mod nodes;
 mod notifications;
 mod previews;
+mod variables;
 mod volumes;
 
 use bytes::Bytes;
@@ -211,10 +213,11 @@ async fn escapes_untrusted_text() {
     logs::start_instance(&cluster, 0, 1).await;
     cluster.nodes[0].logs.write(1, 10, hostile_text);
     let browser = Browser::sign_in(&cluster).await;
-    let token = browser.csrf_token("/").await;
-    let fields = [("word", token), ("message", hostile_text.to_owned())];
-    let response = browser.post("/projects/shop/production/maintenance", &fields, &[]).await;
-    assert_eq!(response.status, 303, "{}", response.text);
+    let message = [("message", hostile_text)];
+    browser
+        .submit("/projects/shop/production/settings", "StartMaintenance", &message)
+        .await
+        .done("maintenance");
     for path in ["/projects/shop/production", "/projects/shop/production/logs"] {
         let page = browser.get(path).await.text;
         assert!(page.contains("alert(1)"), "{path} should show the text: {page}");
@@ -252,83 +255,6 @@ async fn pages_respect_user_permissions() {
 }
 
 #[tokio::test]
-async fn forms_apply_same_changes_as_cli() {
-    let cluster = Cluster::start(1).await;
-    deploy(&cluster.client(), "v1").await;
-    let browser = Browser::sign_in(&cluster).await;
-    let token = browser.csrf_token("/").await;
-    let base_path = "/projects/shop/production";
-    let post = async |path: &str, fields: &[(&str, &str)]| {
-        let token_field = [("word", token.clone())].into_iter();
-        let fields: Vec<_> =
-            token_field.chain(fields.iter().map(|(name, value)| (*name, (*value).to_owned()))).collect();
-        browser.post(path, &fields, &[]).await
-    };
-    for (path, fields, expected_location) in [
-        (
-            format!("{base_path}/settings"),
-            &[("settings.health.path", "/up"), ("settings.deploy.max_surge", "")][..],
-            "/projects/shop/production/settings",
-        ),
-        (
-            format!("{base_path}/variables"),
-            &[("name", "KEY"), ("value", "CANARY-1")],
-            "/projects/shop/production/variables",
-        ),
-        ("/projects".to_owned(), &[("name", "mail")], "/"),
-        ("/nodes/1/cordon".to_owned(), &[], "/nodes/1"),
-    ] {
-        let response = post(&path, fields).await;
-        // Ignore the query string, which carries the form's outcome.
-        let location = header(&response.headers, "location").split('?').next().unwrap();
-        assert_eq!((response.status, location), (303, expected_location), "{path}: {}", response.text);
-    }
-    let page = browser.get(&format!("{base_path}/settings")).await.text;
-    assert!(page.contains("id=\"health.path\" name=\"settings.health.path\" value=\"/up\""), "{page}");
-    let page = browser.get(&format!("{base_path}/variables")).await.text;
-    assert!(page.contains("<code>KEY</code>") && !page.contains("CANARY-1"), "{page}");
-    assert!(browser.get("/").await.text.contains("mail"));
-    assert!(browser.get("/nodes").await.text.contains("cordoned"));
-    // Clearing the setting restores the value from `temps.toml`.
-    post(&format!("{base_path}/settings"), &[("settings.health.path", ""), ("was.health.path", "/up")]).await;
-    assert!(!browser.get(&format!("{base_path}/settings")).await.text.contains("value=\"/up\""));
-
-    let join_page = post("/nodes/join", &[]).await;
-    assert!(join_page.status == 200 && join_page.text.contains("temps server --join"), "{}", join_page.text);
-    for (path, fields, status, expected_text) in [
-        (format!("{base_path}/settings"), &[("settings.health.path", "up")][..], 400, "health.path"),
-        (format!("{base_path}/settings"), &[("settings.health.pat", "/up")], 400, "health.path"),
-        (format!("{base_path}/scale"), &[("instances.web", "many")], 400, "many"),
-        (format!("{base_path}/sing"), &[], 404, "sing"),
-    ] {
-        let response = post(&path, fields).await;
-        assert_eq!(response.status, status, "{path}: {}", response.text);
-        assert!(response.text.contains(expected_text), "{path}: {}", response.text);
-    }
-}
-
-#[tokio::test]
-async fn error_page_preserves_form_input() {
-    let cluster = Cluster::start(1).await;
-    deploy(&cluster.client(), "v1").await;
-    let anna_browser = Browser::sign_in(&cluster).await;
-    let token = anna_browser.csrf_token("/projects/shop/production").await;
-    let path = "/projects/shop/production/variables";
-    let fields =
-        [("word", token.clone()), ("name", "NOT GOOD".to_owned()), ("value", "<one>\ntwo".to_owned())];
-    let response = anna_browser.post(path, &fields, &[]).await;
-    assert_eq!(response.status, 400, "{}", response.text);
-    for part in [
-        &format!("action=\"{path}\""),
-        &format!("name=\"word\" value=\"{token}\""),
-        "name=\"name\" value=\"NOT GOOD\"",
-        "one&#62;\ntwo</textarea>",
-    ] {
-        assert!(response.text.contains(part), "{part} is not in {}", response.text);
-    }
-}
-
-#[tokio::test]
 async fn stale_page_is_notified_immediately_on_any_node() {
     let cluster = Cluster::start(2).await;
     let browser = Browser::sign_in(&cluster).await;
@@ -346,7 +272,7 @@ async fn pages_warn_and_are_read_only_without_quorum() {
     let cluster = Cluster::start(1).await;
     deploy(&cluster.client(), "v1").await;
     let browser = Browser::sign_in(&cluster).await;
-    let token = browser.csrf_token("/projects/shop/production").await;
+    let form = browser.fill("/projects/shop/production/variables", "SetVariable", &[("name", "A")]).await;
     cluster.nodes[0].ledger.lose_quorum();
     for path in [
         "/",
@@ -368,8 +294,6 @@ async fn pages_warn_and_are_read_only_without_quorum() {
     for path in ["/access", "/access/anna", "/audit"] {
         assert_eq!(browser.get(path).await.status, 503, "{path}");
     }
-    let fields = [("word", token), ("instances.web", "4".to_owned())];
-    let response = browser.post("/projects/shop/production/scale", &fields, &[]).await;
-    assert!(response.status == 503 && response.text.contains("no quorum"), "{}", response.text);
+    assert_eq!(browser.send(&form).await.refused("", "no quorum").status, 503);
     assert_eq!(browser.first_live_event(0, cluster.log.state().index).await, "event: here\ndata: alone\n\n");
 }

@@ -33,6 +33,10 @@ impl Refusal {
             format!("Nothing was changed: {}. The page now shows the current state.", change.as_ref());
         Status::aborted(message).into()
     }
+
+    pub(super) fn with_code(self, code: Code) -> Self {
+        Self { code, ..self }
+    }
 }
 
 impl From<Status> for Refusal {
@@ -106,7 +110,10 @@ impl Refused {
             if control.is_address {
                 control.values.iter_mut().for_each(|value| *value = without_login(value));
             }
-            if let Some(shown) = &mut control.shown {
+            // The message has reported the value that is stored now, so the next attempt may replace it.
+            let is_reported = self.refusal.code == Code::Aborted
+                && self.refusal.errors.iter().any(|(name, _)| name.as_ref() == Some(&control.name));
+            if let Some(shown) = control.shown.as_mut().filter(|_| !is_reported) {
                 *shown = self.input.all(&shown_field(&control.name)).to_vec();
             }
         }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use tonic::Code;
+
 use super::input::Input;
+use super::refusal::Refusal;
 
 /// Why the input of one field is invalid.
 #[derive(Debug)]
@@ -62,6 +65,27 @@ impl<T> Edit<T> {
     /// Returns the value if the user has changed it.
     pub(in crate::dashboard) fn changed(self) -> Option<T> {
         self.is_changed.then_some(self.value)
+    }
+}
+
+impl<T: Text> Edit<T> {
+    /// Refuses an edit of the field `name` if somebody else has changed its value since the page was loaded.
+    pub(in crate::dashboard) fn check_stored(
+        &self,
+        name: impl Into<String>,
+        stored: &T,
+    ) -> Result<(), Refusal> {
+        let stored = stored.format();
+        if !self.is_changed || self.shown.concat() == stored.trim() || self.value.format() == stored {
+            return Ok(());
+        }
+        let change =
+            if stored.is_empty() { "cleared this".to_owned() } else { format!("set this to {stored}") };
+        let message = format!(
+            "Nothing was changed: somebody has {change} since the page was loaded. Submit the form again to \
+             replace their change."
+        );
+        Err(Refusal::of_field(name, message).with_code(Code::Aborted))
     }
 }
 

@@ -171,6 +171,7 @@ pub(crate) async fn set_variables(
     limits::check_environment(&request.project, &request.environment)?;
     limits::check_names("variable name", request.set.keys())?;
     limits::check_names("variable name", request.remove.iter())?;
+    request.set.keys().try_for_each(|name| check_not_reserved(name))?;
     let command = Command::SetVariables {
         project: request.project,
         environment: request.environment,
@@ -178,6 +179,19 @@ pub(crate) async fn set_variables(
         remove: request.remove,
     };
     Ok(SetVariablesResponse { no_change: context.propose_change(&caller, command).await? })
+}
+
+/// Refuses a variable that no process would get. `PORT` is allowed, because only the process that serves HTTP
+/// gets another value.
+pub(super) fn check_not_reserved(name: &str) -> ApiResult<()> {
+    match name {
+        "TEMPS_PROJECT" | "TEMPS_ENVIRONMENT" | "TEMPS_RELEASE" | "TEMPS_INSTANCE" | "TEMPS_NODE" => {
+            Err(Status::invalid_argument(format!(
+                "the variable name {name:?} is reserved, because Temps sets it for every instance; use another name"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// `Retry-After` during maintenance mode, in seconds.

@@ -11,7 +11,7 @@ use temps_wire::proto::{
 };
 use tonic::Status;
 
-use super::environments::find;
+use super::environments::{check_not_reserved, find};
 use crate::auth::caller::Caller;
 use crate::backends::LoginCheck;
 use crate::context::ApiContext;
@@ -38,6 +38,9 @@ pub(crate) async fn set_secrets(
         // A new value for a file must not take the file away from the application.
         secret.file |=
             stored.and_then(|e| e.secrets.get(&name)).is_some_and(|old| old.form == SecretForm::File);
+        if !secret.file {
+            check_not_reserved(&name)?;
+        }
         if change.set.insert(name.clone(), parse_secret(secret)?).is_some() {
             return Err(Status::invalid_argument(format!("the secret {name:?} is specified twice")));
         }

@@ -119,9 +119,9 @@ async fn the_environment_page_lists_and_purges_archives() {
         &page,
         &["Archived assets", "in use", "1 of 2", "Purge the archived assets of r1", "Purge all"],
     );
-    let page = user.submit_and_follow("/projects/shop/production/purge", &[("release", "1")]).await;
-    assert_contains(&page, &["Remaining archives may hold the same files"]);
-    assert!(!page.contains("assets of r1"), "{page}");
+    let purge = user.browser.submit("/projects/shop/production", "PurgeArchive", &[("release", "1")]).await;
+    let page = purge.asked("assets of r1").done("Other archives (r2) may hold the same files").page;
+    assert!(!page.contains("Purge the archived assets of r1"), "{page}");
     let states: Vec<_> =
         list_assets(&cluster).await.archives.into_iter().map(|archive| archive.state).collect();
     assert_eq!(states, ["stored", "purged"]);

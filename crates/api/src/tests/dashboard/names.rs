@@ -13,13 +13,16 @@ async fn forms_create_a_name_only_on_purpose() {
     state.version = FORMAT_0_17;
     for cluster in [current.serve_state(state).await, current] {
         let (user, format) = (DashboardUser::sign_in(&cluster).await, cluster.log.state().version);
-        user.submit_and_follow("/projects", &[("name", "shop")]).await;
+        user.browser.submit("/deploy", "CreateProject", &[("project", "shop")]).await.done("was created");
         let mut form = user.browser.fill("/domains", "AddDomain", &[("name", "www.example.com")]).await;
         form.fields.insert(0, ("target".to_owned(), "shop/producton".to_owned()));
         assert_eq!(user.browser.send(&form).await.refused("", "did you mean").status, 404);
         assert_eq!(cluster.log.state().environments.len(), 0);
 
-        user.submit_and_follow("/projects", &[("name", "shop"), ("environment", "producton")]).await;
+        user.browser
+            .submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", "producton")])
+            .await
+            .done("was created");
         user.browser.submit("/domains", "AddDomain", &[("name", "www.example.com")]).await.done("producton");
         assert_eq!(cluster.log.state().version, format);
     }
@@ -30,7 +33,10 @@ async fn a_mistyped_environment_has_no_pages() {
     let cluster = Cluster::start(1).await;
     let user = DashboardUser::sign_in(&cluster).await;
     for environment in ["staging", "demo"] {
-        user.submit_and_follow("/projects", &[("name", "shop"), ("environment", environment)]).await;
+        user.browser
+            .submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", environment)])
+            .await
+            .done("was created");
     }
     assert_contains(&user.page("/").await, &["2 environments have no release yet"]);
     assert_contains(&user.page("/projects/shop/staging").await, &["temps deploy shop -e staging"]);

@@ -5,13 +5,14 @@ use std::time::Duration;
 use askama::Template;
 use futures_util::stream::{self, StreamExt};
 use temps_core::text;
-use temps_wire::proto::StartCommand;
+use temps_wire::proto::{Deployment, EnvironmentStatus, StartCommand};
 use tonic::Status;
 
-use super::form::FormFields;
-use super::layout::Layout;
-use super::session::Session;
-use super::{PageResult, render};
+use crate::dashboard::choices::Target;
+use crate::dashboard::forms::{Action, Answer, Button, Done, Field, Refusal, form};
+use crate::dashboard::layout::Layout;
+use crate::dashboard::session::Session;
+use crate::dashboard::{PageResult, format, render};
 use crate::handlers::deployments::commands;
 
 /// Time limit for a command started from the dashboard. `temps run` has no time limit.
@@ -37,17 +38,44 @@ struct CommandPage {
     succeeded: bool,
 }
 
-pub(super) async fn run(
-    session: &Session,
-    project: String,
-    environment: String,
-    fields: &FormFields,
-) -> PageResult {
-    let command = fields.get("command").to_owned();
-    let deployment =
-        Some(fields.get("deployment")).filter(|text| !text.is_empty()).map(str::parse).transpose();
-    let deployment =
-        deployment.map_err(|_| Status::invalid_argument("expected a deployment number, such as 42"))?;
+form! {
+    pub(super) struct RunCommand(env: &EnvironmentStatus, deployments: &[Deployment]) {
+        target: Target = Field::hidden(Target::new(&env.project, &env.environment)),
+        command: String = Field::text("Command")
+            .example("./manage.py migrate")
+            .hint(format!(
+                "It is stopped after {}. For an interactive shell, run: temps run -p {} -e {} -- sh",
+                timeout_text(),
+                env.project,
+                env.environment
+            )),
+        deployment: Option<u64> = Field::choice("With the release and variables of", releases(env, deployments))
+            .value(deployments.first().filter(|_| env.release.is_none()).map(|newest| newest.number))
+            .about(&["deployment", "release"]),
+    } => Button::new("Run").folded("Run a command").styled("stacked")
+}
+
+fn releases(env: &EnvironmentStatus, deployments: &[Deployment]) -> Vec<(String, String)> {
+    let live = env.release.map(|_| (String::new(), "the live release".to_owned()));
+    let others = deployments.iter().map(|deployment| {
+        let (number, status) = (deployment.number, format::deployment_status(deployment));
+        (number.to_string(), format!("#{number}: {}", status.text))
+    });
+    live.into_iter().chain(others).collect()
+}
+
+fn timeout_text() -> String {
+    text::duration(u64::try_from(COMMAND_TIMEOUT.as_millis()).unwrap_or(u64::MAX))
+}
+
+impl Action for RunCommand {
+    async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
+        Ok(Done::Page(run(session, self).await?))
+    }
+}
+
+async fn run(session: &Session, form: RunCommand) -> PageResult {
+    let RunCommand { target: Target { project, environment }, command, deployment } = form;
     let start = StartCommand {
         project: project.clone(),
         environment: environment.clone(),
@@ -85,8 +113,7 @@ pub(super) async fn run(
             )
         }
         (Err(_), _) => {
-            let timeout_text = text::duration(u64::try_from(COMMAND_TIMEOUT.as_millis()).unwrap_or(u64::MAX));
-            format!("The command was stopped after {timeout_text}. `temps run` has no time limit.")
+            format!("The command was stopped after {}. `temps run` has no time limit.", timeout_text())
         }
     };
     let output = String::from_utf8_lossy(&output).into_owned();
