@@ -35,7 +35,6 @@ mod plot;
 mod previews;
 mod problems;
 mod projects;
-mod release;
 mod rollout;
 pub(crate) mod session;
 mod sparkline;

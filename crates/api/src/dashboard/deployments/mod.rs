@@ -12,9 +12,9 @@ use temps_core::model::{EventType, Phase};
 use temps_core::text;
 use temps_core::text::summary::Stage;
 use temps_wire::proto::{
-    Accepted, Deployment, DeploymentDetail, DeploymentMetrics, Event, ExplainInstanceRequest,
-    GetDeploymentRequest, GetHistoryRequest, GetMetricsRequest, HistoryMissing, Instance, InstanceStory,
-    LogLine, LogsRequest, ReleaseMetrics, StatusRequest,
+    Deployment, DeploymentDetail, DeploymentMetrics, Event, ExplainInstanceRequest, GetDeploymentRequest,
+    GetHistoryRequest, GetMetricsRequest, HistoryMissing, Instance, InstanceStory, LogLine, LogsRequest,
+    ReleaseMetrics, StatusRequest,
 };
 use temps_wire::wording::failure::Failure;
 use temps_wire::wording::receipt::{difference, handled};
@@ -26,7 +26,6 @@ use super::choices::Target;
 use super::forms::FormRoutes;
 use super::image::DeployImage;
 use super::layout::Layout;
-use super::outcome::{OUTCOME_UNCHANGED, redirect_with_outcome};
 use super::phases::{PhaseProgress, phase_progress};
 use super::rollout::{Progress, Rollout, TimelineEntry};
 use super::session::Session;
@@ -279,10 +278,4 @@ async fn find(session: &Session, number: u64) -> Result<(Deployment, DeploymentD
 
 fn target_of(deployment: &Deployment) -> Target {
     Target::new(&deployment.project, &deployment.environment)
-}
-
-/// Redirects to the page of the accepted deployment. Adds a notice if the request changed nothing.
-pub(super) fn redirect_to_deployment(accepted: &Accepted) -> PageResult {
-    let path = format!("/deployments/{}", accepted.deployment);
-    redirect_with_outcome(&path, if accepted.no_change { OUTCOME_UNCHANGED } else { "" }, "")
 }
