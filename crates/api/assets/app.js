@@ -50,6 +50,40 @@ function localizeTimes(page) {
   }
 }
 
+// Gives each cell of a list its column's heading, which narrow screens show above the cell.
+function labelCells(page) {
+  for (const table of page.querySelectorAll("table.list")) {
+    const headings = [...(table.tHead?.rows[0]?.cells ?? [])];
+    for (const cell of table.querySelectorAll(":scope > tbody > tr > *")) {
+      const heading = headings[cell.cellIndex];
+      if (!cell.textContent.trim() && !cell.querySelector("svg, input")) cell.dataset.empty = "";
+      else if (heading?.textContent.trim() && !heading.querySelector(".hide") && cell.colSpan === 1) {
+        cell.dataset.label = heading.textContent.trim();
+      }
+    }
+  }
+}
+
+// Lets the keyboard reach the regions that scroll.
+function exposeScrolling() {
+  for (const region of main.querySelectorAll(".scroll, .lines, .log")) {
+    if (region.scrollWidth > region.clientWidth || region.scrollHeight > region.clientHeight) region.tabIndex = 0;
+  }
+}
+
+// Runs `update`. If that removes the focused element or reuses it for something else, focuses its successor.
+function keepingFocus(update) {
+  const focused = document.activeElement;
+  const identify = (element) =>
+    element.id || element.getAttribute("href") || (element.matches("summary") ? element.textContent : element.className);
+  const identity = identify(focused);
+  update();
+  if (focused === document.body) return;
+  const candidates = [focused, ...document.getElementsByTagName(focused.tagName)];
+  const successor = candidates.find((element) => element.isConnected && identify(element) === identity);
+  (successor ?? (focused.isConnected ? focused : main)).focus({ preventScroll: true });
+}
+
 const isInUse = (form) => "touched" in form.dataset || form.contains(document.activeElement);
 
 // Whether the element is or contains a form that the user has edited or focused, or is the result of the last form.
@@ -93,7 +127,7 @@ function patch(current, fresh) {
   }
   if (current.matches("form, tr") && hasFormInUse(current)) return;
   for (const { name } of [...current.attributes]) {
-    if (!fresh.hasAttribute(name) && name !== "open") current.removeAttribute(name);
+    if (!fresh.hasAttribute(name) && name !== "open" && name !== "tabindex") current.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
     if (current.getAttribute(name) !== value) current.setAttribute(name, value);
@@ -170,11 +204,16 @@ async function refresh() {
     if (!response.ok) throw new Error(response.statusText);
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     localizeTimes(page);
+    labelCells(page);
     const log = main.querySelector(".lines");
     const wasAtEnd = log && isAtEnd(log);
-    if (!isSuspended()) patch(main, page.querySelector("main"));
-    patch(statusBanner, page.querySelector(".strip"));
-    patch(clusterStatus, page.querySelector("#cluster"));
+    keepingFocus(() => {
+      if (!isSuspended()) patch(main, page.querySelector("main"));
+      patch(statusBanner, page.querySelector(".strip"));
+      patch(clusterStatus, page.querySelector("#cluster"));
+    });
+    document.title = page.title;
+    exposeScrolling();
     if (wasAtEnd) log.scrollTop = log.scrollHeight;
     staleNotice.hidden = true;
   } catch {
@@ -251,6 +290,17 @@ function poll() {
 }
 
 localizeTimes(document);
+labelCells(document);
+new ResizeObserver(exposeScrolling).observe(main);
+const userMenu = document.querySelector(".user-menu");
+userMenu.addEventListener("keydown", (event) => {
+  if (event.key !== "Escape") return;
+  userMenu.open = false;
+  userMenu.querySelector("summary").focus();
+});
+for (const type of ["focusin", "click"]) {
+  document.addEventListener(type, (event) => (userMenu.open &&= userMenu.contains(event.target)));
+}
 // The page may be the response to a form. A reload or a refresh must fetch the page, and not repeat the form.
 if (document.body.dataset.page) history.replaceState(null, "", document.body.dataset.page + location.hash);
 document.addEventListener("submit", (event) => {

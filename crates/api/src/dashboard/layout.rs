@@ -1,7 +1,7 @@
 //! The layout shared by all pages: navigation and cluster status.
 
 use temps_core::model::{ClusterState, Grant, Node, NodeStatus, Role};
-use temps_core::problems::{Announcement, Problem};
+use temps_core::problems::{Announcement, Problem, ProblemKind};
 use temps_wire::wording::machine;
 
 use super::format;
@@ -57,7 +57,8 @@ pub(super) struct Layout {
 /// A node's status in the header.
 pub(super) struct NodeBadge {
     pub(super) name: String,
-    pub(super) is_lost: bool,
+    /// Always `false` without a quorum, when the stored status says nothing about the present.
+    pub(super) is_up: bool,
     /// Status flags, or empty if the node operates normally.
     pub(super) flags: String,
     pub(super) tone: &'static str,
@@ -82,7 +83,8 @@ impl Layout {
         let has_global_role = grant.global_role().is_some();
         let to_badge = |node: &Node| {
             let badge = NodeBadge::from_node(node);
-            if has_global_role { badge } else { badge.redacted() }
+            let badge = if has_global_role { badge } else { badge.redacted() };
+            if snapshot.is_fresh { badge } else { NodeBadge { is_up: false, flags: String::new(), ..badge } }
         };
         let nodes = state.nodes.values().map(to_badge).collect();
         let peers: Vec<_> =
@@ -148,20 +150,22 @@ impl Layout {
     }
 
     pub(super) fn up_count(&self) -> usize {
-        self.nodes.iter().filter(|node| !node.is_lost).count()
+        self.nodes.iter().filter(|node| node.is_up).count()
     }
 
-    /// Summarizes node status: `3 nodes up`, `2 of 3 nodes up`.
+    /// Summarizes node status: `3 nodes up`, `2 of 3 nodes up`, `No quorum`.
     pub(super) fn cluster_summary(&self) -> String {
         match (self.up_count(), self.nodes.len()) {
+            _ if !self.has_quorum => "No quorum".to_owned(),
             (1, 1) => "1 node up".to_owned(),
             (up, total) if up == total => format!("{total} nodes up"),
             (up, total) => format!("{up} of {total} nodes up"),
         }
     }
 
-    pub(super) fn lost_node_names(&self) -> Vec<String> {
-        self.nodes.iter().filter(|node| node.is_lost).map(|node| node.name.clone()).collect()
+    /// Returns the problem that says why this node's state may be out of date, if there is one.
+    pub(super) fn staleness(&self) -> Option<&Problem> {
+        self.problems.iter().find(|p| matches!(p.kind, ProblemKind::NoQuorum | ProblemKind::NodeStarting))
     }
 
     /// Returns an application's URL, using the port of this node's edge.
@@ -240,14 +244,14 @@ impl NodeBadge {
         Self {
             flags: lost_label.into_iter().chain(machine::status_flags(&view)).collect::<Vec<_>>().join(", "),
             tone: format::node_tone(&view),
-            is_lost: lost_label.is_some(),
+            is_up: lost_label.is_none(),
             name: view.name,
         }
     }
 
     /// Hides all node details except whether the node is lost. Used for users without a cluster-wide role.
     fn redacted(self) -> Self {
-        let flags = if self.is_lost { "lost".to_owned() } else { String::new() };
+        let flags = if self.is_up { String::new() } else { "lost".to_owned() };
         Self { flags, ..self }
     }
 }

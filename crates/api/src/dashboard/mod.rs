@@ -6,7 +6,6 @@
 //! only the dashboard's own scripts and styles.
 
 mod access;
-mod availability;
 mod canvas;
 mod choices;
 mod cluster;
@@ -100,7 +99,7 @@ fn actions() -> Router<ApiContext> {
         .merge(volumes::actions())
         .merge(jobs::actions())
         .merge(domains::actions())
-        // nodes
+        .merge(nodes::actions())
         .merge(environment::actions())
         .merge(projects::actions())
 }
@@ -122,14 +121,12 @@ fn pages() -> Router<ApiContext> {
         .route("/deployments/{number}/log", get(logs::build_log))
         .route("/instances/{number}", get(deployments::instance_page))
         .route("/nodes", get(nodes::list_page))
-        .route("/addresses", get(availability::addresses_page).post(availability::update_addresses))
+        .route("/addresses", get(nodes::addresses_page))
         .route("/problems", get(problems::list_page))
-        .route("/doctor", get(availability::doctor_page))
+        .route("/doctor", get(nodes::doctor_page))
         .route("/cluster", get(cluster::cluster_page))
-        .route("/nodes/join", post(nodes::create_join_token))
         .route("/backup", get(cluster::download_backup))
         .route("/nodes/{node}", get(nodes::detail_page))
-        .route("/nodes/{node}/{action}", post(nodes::handle_action))
         .route("/databases", get(databases::list_page))
         .route("/databases/{database}", get(databases::database_page))
         .route("/domains", get(domains::list_page))

@@ -153,6 +153,11 @@ fn concerned_control(code: Code, message: &str, controls: &[Control]) -> Option<
     found.or((controls.len() == 1).then_some(0))
 }
 
+/// Returns a message of the API without its advice about flags, for a page that shows it outside a form.
+pub(in crate::dashboard) fn for_page(message: &str) -> String {
+    without_flags(message, &[])
+}
+
 /// Returns the flags of the CLI that a message names.
 fn flags(message: &str) -> impl Iterator<Item = &str> {
     let words = message.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-'));

@@ -84,7 +84,7 @@ form! {
         target: Target = Field::hidden(Target::new(&set.project, &set.environment)),
         from: String = Field::hidden(set.node.clone()),
         node: Option<String> = {
-            let others = nodes.iter().filter(|node| node.name != set.node && !node.is_lost);
+            let others = nodes.iter().filter(|node| node.name != set.node && node.is_up);
             let others = others.map(|node| (node.name.as_str(), node.name.as_str()));
             Field::choice("New node", [("", "Any other node")].into_iter().chain(others))
         },

@@ -85,7 +85,8 @@ pub(crate) async fn diagnose(
     .concat();
     let findings = Area::NAMES.iter().filter_map(|name| Area::from_name(name)).flat_map(|area| {
         let findings = all.iter().filter(|finding| finding.check == area.as_str()).cloned().collect();
-        match describe_success(state, area) {
+        // Without a quorum, no failure is recorded, so the absence of one in the state proves nothing.
+        match describe_success(state, area).filter(|_| observed.snapshot.is_fresh) {
             Some(text) => CheckFindings { area, findings }.findings_or_ok(text),
             None => findings,
         }

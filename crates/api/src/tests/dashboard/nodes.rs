@@ -119,10 +119,9 @@ async fn removing_node_with_unique_data_requires_force() {
     let cluster = Cluster::start(3).await;
     start_serving_instance(&cluster, 2).await;
     let browser = Browser::sign_in(&cluster).await;
-    let csrf_token = browser.csrf_token("/").await;
     assert!(
-        !browser.get("/nodes/3").await.text.contains("/nodes/3/remove"),
-        "a node that is up has no remove button"
+        !browser.get("/nodes/3").await.text.contains("RemoveNode"),
+        "a node that is up has no such button"
     );
     // Only node 2 stores the running release's artifact.
     cluster.report(2, Observation::Artifact { digest: digest("v1"), stored: true }).await;
@@ -130,19 +129,17 @@ async fn removing_node_with_unique_data_requires_force() {
     cluster.write(Command::Liveness { lost: Vec::new(), returned: vec![NodeId(3)] }).await;
     let page = browser.get("/nodes/2").await.text;
     assert!(page.contains("only node-2 stores the artifact of release r1 of"), "{page}");
-    let [main_section, force_section] = page.split("<details>").collect::<Vec<_>>().try_into().unwrap();
-    assert!(!main_section.contains("/nodes/2/remove"), "only forced removal is offered");
-    assert!(
-        force_section.contains(
-            "If the node comes back, its instances will be stopped. Data stored only on this node will be lost"
-        ),
-        "{force_section}"
-    );
-    assert!(force_section.contains("name=\"force\""), "{force_section}");
-    let fields = [("word", csrf_token.clone())];
-    assert_eq!(browser.post("/nodes/2/remove", &fields, &[]).await.status, 409);
-    let fields = [("word", csrf_token), ("force", "1".to_owned())];
-    assert_eq!(browser.post("/nodes/2/remove", &fields, &[]).await.status, 303);
+    assert!(page.matches("data-form=\"RemoveNode\"").count() == 1 && !page.contains("--force"), "{page}");
+    let mut unforced = browser.fill("/nodes/2", "RemoveNode", &[("force", "on")]).await;
+    unforced.fields.retain(|(name, _)| name != "force");
+    browser.send(&unforced).await.refused("", "only node-2 stores the artifact");
+    let outcome = browser.submit("/nodes/2", "RemoveNode", &[]).await;
+    let outcome = outcome
+        .asked("Permanently remove node-2 from the cluster?")
+        .asked("If the node comes back, its instances will be stopped.")
+        .asked("Data stored only on this node will be lost")
+        .asked("the artifact of release r1");
+    assert_eq!(outcome.done("node-2 was removed").path, "/nodes");
     assert!(!cluster.log.state().nodes.contains_key(&NodeId(2)));
     assert!(!browser.get("/nodes").await.text.contains("node-2"));
 }
@@ -151,28 +148,24 @@ async fn removing_node_with_unique_data_requires_force() {
 async fn join_token_has_requested_ttl_and_uses() {
     let cluster = Cluster::start(1).await;
     let browser = Browser::sign_in(&cluster).await;
-    let csrf_token = browser.csrf_token("/nodes").await;
     let create_join_token = async |ttl: &str, uses: &str| {
-        let fields = [("word", csrf_token.clone()), ("ttl", ttl.to_owned()), ("uses", uses.to_owned())];
-        browser.post("/nodes/join", &fields, &[]).await
+        browser.submit("/nodes", "CreateJoinToken", &[("ttl", ttl), ("uses", uses)]).await
     };
-    let secret_page = create_join_token("2h", "3").await.text;
-    assert!(
-        secret_page.contains("Lets 3 machines join within 2h") && secret_page.contains("temps server --join"),
-        "{secret_page}"
-    );
+    let outcome = create_join_token("2h", "3").await;
+    assert!(outcome.page.contains("Lets 3 machines join within 2h"), "{}", outcome.page);
+    assert!(outcome.secret().starts_with("temps server --join"));
     let state = cluster.log.state();
     let token = state.join_tokens.values().next_back().unwrap();
     assert_eq!((token.uses, token.expires_at.saturating_sub(state.clock) / 60_000), (3, 120));
-    for (ttl, uses, expected_text) in [
-        ("2", "1", "needs a unit"),
-        ("0s", "1", "must be greater than zero"),
-        ("1h", "many", "many"),
-        ("1h", "0", "must be greater than zero"),
+    for (ttl, uses, field, expected_text) in [
+        ("2", "1", "ttl", "needs a unit"),
+        ("0s", "1", "ttl", "greater than zero"),
+        ("744h", "1", "ttl", "at most"),
+        ("1h", "many", "uses", "whole number"),
+        ("1h", "0", "uses", "greater than zero"),
+        ("1h", "1001", "uses", "at most 1000"),
     ] {
-        let response = create_join_token(ttl, uses).await;
-        assert_eq!(response.status, 400, "{ttl} {uses}: {}", response.text);
-        assert!(response.text.contains(expected_text), "{ttl} {uses}: {}", response.text);
+        create_join_token(ttl, uses).await.refused(field, expected_text);
     }
 }
 
@@ -199,21 +192,71 @@ async fn manages_addresses_runs_doctor_and_reboots_nodes() {
     let cluster = Cluster::start(3).await;
     let browser = Browser::sign_in(&cluster).await;
     assert!(browser.get("/doctor").await.text.contains("temps cluster address add"));
-    let csrf_token = browser.csrf_token("/addresses").await;
-    let post = async |path: &str, fields: &[(&str, &str)]| {
-        let mut fields: Vec<_> = fields.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        fields.push(("word", csrf_token.clone()));
-        browser.post(path, &fields, &[]).await
+    let add = async |address, method, settings| {
+        let values = [("address", address), ("method", method), ("settings", settings)];
+        let outcome = browser.submit("/addresses", "AddAddress", &values).await;
+        assert!(!outcome.page.contains("CANARY") && !outcome.question.contains("CANARY"), "{}", outcome.page);
+        outcome
     };
-    let floating_ip_fields =
-        |settings| [("address", "203.0.113.7"), ("method", "floating hetzner"), ("settings", settings)];
-    assert!(post("/addresses", &floating_ip_fields("tokn=CANARY")).await.text.contains("token"));
-    assert_eq!(post("/addresses", &floating_ip_fields("token=CANARY\r\n")).await.status, 303);
-    let page = browser.get("/addresses").await.text;
-    assert!(page.contains("<td>203.0.113.7</td>") && !page.contains("CANARY"), "{page}");
-    assert_eq!(post("/addresses", &[("address", "203.0.113.7"), ("remove", "1")]).await.status, 303);
-    assert!(!browser.get("/addresses").await.text.contains("<td>203.0.113.7</td>"));
-    assert_eq!(post("/nodes/2/reboot", &[]).await.status, 303);
-    assert!(browser.get("/nodes/2").await.text.contains("rebooting"));
-    assert!(post("/nodes/3/reboot", &[]).await.text.contains("node-2 is rebooting"));
+    let (ip, hetzner) = ("203.0.113.7", "floating hetzner");
+    add(ip, hetzner, "tokn=CANARY").await.refused("settings", "valid settings: token");
+    add(ip, "", "").await.refused("method", "required");
+    add("lb.example.com", "virtual", "").await.refused("address", "must be an IP address");
+    let outcome = add(ip, hetzner, "token=CANARY\r\n").await.done("203.0.113.7 was saved");
+    assert!(outcome.question.is_empty() && outcome.page.contains("<td>203.0.113.7</td>"), "{}", outcome.page);
+    add(ip, hetzner, "token=CANARY2").await.asked("Replace the settings of 203.0.113.7").done("was saved");
+    add(ip, "balancer", "").await.refused("address", "remove it first");
+    let outcome = browser.submit("/addresses", "RemoveAddress", &[]).await.asked(ip).done("was removed");
+    assert!(!outcome.page.contains("<td>203.0.113.7</td>"));
+    let outcome = browser.submit("/nodes/2", "RebootNode", &[]).await.asked("Drain and reboot node-2");
+    assert!(outcome.done("node-2 reboots").page.contains("up, rebooting"));
+    browser.submit("/nodes/3", "RebootNode", &[]).await.refused("", "node-2 is rebooting");
+}
+
+#[tokio::test]
+async fn uncordon_cancels_only_the_drain_that_its_page_showed() {
+    let cluster = Cluster::start(3).await;
+    let browser = Browser::sign_in(&cluster).await;
+    browser.submit("/nodes/2", "CordonNode", &[]).await.done("node-2 is cordoned");
+    assert!(browser.get("/nodes").await.text.contains("up, cordoned"));
+    let earlier = browser.fill("/nodes/2", "UncordonNode", &[]).await;
+    browser.submit("/nodes/2", "DrainNode", &[]).await.asked("Drain node-2").done("drain of node-2");
+    browser.send(&earlier).await.refused("", "node-2 is now up, drain");
+    assert!(cluster.log.state().nodes[&NodeId(2)].draining);
+    browser.submit("/nodes/2", "UncordonNode", &[]).await.done("node-2 accepts new instances again");
+    assert!(!cluster.log.state().nodes[&NodeId(2)].cordoned);
+}
+
+#[tokio::test]
+async fn without_a_quorum_no_page_claims_that_nodes_or_applications_are_up() {
+    let cluster = Cluster::start(3).await;
+    start_serving_instance(&cluster, 2).await;
+    let browser = Browser::sign_in(&cluster).await;
+    cluster.nodes[0].ledger.lose_quorum();
+    for (path, expected) in [
+        ("/", "<h1>The state of the applications is unknown</h1>"),
+        ("/nodes", "<h1>This node has no quorum</h1>"),
+        ("/nodes/1", "this node, no quorum</span>"),
+        ("/nodes/2", "unknown</span>"),
+        ("/doctor", "no quorum: nothing can be changed"),
+    ] {
+        let page = browser.get(path).await.text;
+        assert!(page.contains(expected), "{path}: {page}");
+        for claim in ["nodes up", "are up", ">up", "leader<", "normally", "is live", "no application is down"]
+        {
+            assert!(!page.contains(claim), "{path} has {claim:?}: {page}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn home_page_finds_a_project_by_any_part_of_its_name() {
+    let cluster = Cluster::start(1).await;
+    deploy(&cluster.client(), "v1").await;
+    cluster.create_project("mail").await;
+    let browser = Browser::sign_in(&cluster).await;
+    for search in ["sho", "Shop", "+HOP+"] {
+        let page = browser.get(&format!("/?q={search}")).await.text;
+        assert!(page.contains("/projects/shop/") && !page.contains("/projects/mail/"), "{search}: {page}");
+    }
 }

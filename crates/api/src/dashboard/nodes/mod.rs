@@ -1,40 +1,54 @@
-//! The node list and the node detail page, with their form handlers.
+//! The pages of the cluster's machines: the list, each node, the public addresses and the checks.
+
+mod actions;
+mod addresses;
 
 use std::collections::BTreeMap;
 
 use askama::Template;
-use axum::extract::{Path, State};
-use axum::response::{IntoResponse, Redirect};
+use axum::Router;
+use axum::extract::Path;
 use temps_core::model::NodeId;
-use temps_core::nodes::removal;
 use temps_core::routing::acknowledged::lagging_nodes;
-use temps_core::text::parse::duration;
 use temps_ledger::wall_clock;
 use temps_wire::proto::{
-    CordonNodeRequest, CreateJoinTokenRequest, DrainNodeRequest, GetNodeRequest, GetNodeUsageRequest,
-    GetTrafficRequest, GetTrafficResponse, Instance, ListNodesRequest, Node, NodeDetail, RebootNodeRequest,
-    RemoveNodeRequest, StatusRequest, UncordonNodeRequest, UsageHistory,
+    DiagnoseRequest, Diagnosis, GetNodeRequest, GetNodeUsageRequest, GetTrafficRequest, GetTrafficResponse,
+    Instance, ListNodesRequest, Node, NodeDetail, StatusRequest, UsageHistory,
 };
-use temps_wire::states::NodeState;
+use temps_wire::states::{NodeState, Severity};
 use temps_wire::wording::machine;
 use tonic::Status;
 
 use super::canvas::{self, Canvas};
-use super::error_page::PageError;
-use super::form::FormFields;
+use super::format::StatusLabel;
+use super::forms::FormRoutes;
 use super::layout::Layout;
-use super::lists::SecretPage;
 use super::plot::Span;
-use super::session::{PostedForm, Session};
+use super::session::Session;
 use super::sparkline::Sparkline;
 use super::{PageResult, format, render, usage_lanes};
 use crate::context::ApiContext;
 use crate::operations::Operations;
-use crate::refusal::rejection_status;
+use actions::{CordonNode, CreateJoinToken, DrainNode, RebootNode, Removal, RemoveNode, UncordonNode};
+pub(super) use addresses::addresses_page;
 
+const NODES_PATH: &str = "/nodes";
+const NO_QUORUM_ADVICE: &str = "It cannot reach a majority of the nodes, so it shows only what it last knew of them. \
+                                Bring the others back online.";
 /// Time range of a node's usage charts, in milliseconds.
 const CHART_RANGE_MS: u64 = 3_600_000;
-const DEFAULT_JOIN_TTL: &str = "1h";
+
+pub(super) fn actions() -> Router<ApiContext> {
+    Router::new()
+        .form::<CreateJoinToken>()
+        .form::<CordonNode>()
+        .form::<UncordonNode>()
+        .form::<DrainNode>()
+        .form::<RebootNode>()
+        .form::<RemoveNode>()
+        .form::<addresses::AddAddress>()
+        .form::<addresses::RemoveAddress>()
+}
 
 #[derive(Template)]
 #[template(path = "nodes.html")]
@@ -48,6 +62,7 @@ struct NodesPage {
 /// A node in the list, with its workloads and traffic.
 struct NodeRow {
     node: Node,
+    status: StatusLabel,
     /// Whether a deployment or certificate order is waiting for the node's edge to apply new routes.
     has_stale_routes: bool,
     sparkline: Option<Sparkline>,
@@ -59,7 +74,7 @@ struct NodeRow {
 
 impl NodeRow {
     fn facts(&self) -> Vec<(&'static str, String)> {
-        let is_shown = |name: &&str| !matches!(*name, "Number" | "Status" | "Instances" | "Problem");
+        let is_shown = |name: &&str| !matches!(*name, "Number" | "Status" | "Role" | "Instances" | "Problem");
         let load = self.load.iter().map(|load| ("Load", load.clone()));
         load.chain(machine::facts(&self.node).into_iter().filter(|(name, _)| is_shown(name))).collect()
     }
@@ -70,44 +85,33 @@ impl NodeRow {
 struct NodePage {
     layout: Layout,
     node: Node,
+    status: StatusLabel,
     detail: NodeDetail,
     /// Resource usage over the last hour.
     canvas: Canvas,
     instances: Vec<Instance>,
-    /// The consequences of removing the node. Set only for admins, and only if the node is drained or lost.
-    removal: Option<RemovalDialog>,
+    /// Set only for admins, and only if the node is drained or lost.
+    removal: Option<Removal>,
 }
 
-impl NodePage {}
-
-/// The consequences of removing a node.
-struct RemovalDialog {
-    prompt: String,
-    /// The reason why removal without force is refused, or empty if it is allowed.
-    refusal: String,
-    /// Whether the removal can be forced. A forced removal loses data.
-    can_force: bool,
-}
-
-impl RemovalDialog {
-    async fn for_node(context: &ApiContext, node: &Node) -> Self {
-        let state = context.read_best_effort().await.state;
-        let id = NodeId(node.id);
-        let refusal = removal::check(&state, id, false).err();
-        Self {
-            prompt: machine::removal_prompt(node),
-            can_force: refusal.is_some() && removal::check(&state, id, true).is_ok(),
-            refusal: refusal
-                .map(|refusal| rejection_status(&refusal).message().to_owned())
-                .unwrap_or_default(),
-        }
+impl NodePage {
+    fn facts(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let is_known = |name: &str| self.layout.has_quorum || !matches!(name, "Status" | "Role");
+        machine::facts(&self.node).into_iter().filter(move |(name, _)| is_known(name))
     }
+}
+
+#[derive(Template)]
+#[template(path = "doctor.html")]
+struct DoctorPage {
+    layout: Layout,
+    findings: Vec<Diagnosis>,
 }
 
 pub(super) async fn list_page(session: Session) -> PageResult {
     let (context, caller) = (&session.context, || session.caller.clone());
     let nodes = Operations::list_nodes(context, caller(), ListNodesRequest {}).await?.nodes;
-    let layout = Layout::new(&session, "/nodes").await;
+    let layout = Layout::new(&session, NODES_PATH).await;
     let mut environments = Vec::new();
     let mut traffic = GetTrafficResponse::default();
     if layout.has_global_role() {
@@ -126,6 +130,7 @@ pub(super) async fn list_page(session: Session) -> PageResult {
             *instance_counts.entry((i.project.clone(), i.environment.clone())).or_default() += 1;
         }
         NodeRow {
+            status: status_label(&session, &layout, &node),
             has_stale_routes: layout.has_global_role() && lagging_node_ids.contains(&NodeId(node.id)),
             sparkline: node_traffic
                 .map(|series| Sparkline::new(&series.minutes, traffic.from_ms, traffic.to_ms, wall_clock())),
@@ -134,9 +139,25 @@ pub(super) async fn list_page(session: Session) -> PageResult {
             node,
         }
     };
-    let (heading, subheading) = headline(&nodes);
+    let (heading, subheading) = match layout.has_quorum {
+        true => headline(&nodes),
+        false => ("This node has no quorum".to_owned(), NO_QUORUM_ADVICE.to_owned()),
+    };
     let nodes = nodes.into_iter().map(to_row).collect();
     render(&NodesPage { layout, heading, subheading, nodes })
+}
+
+/// Returns a node's status. Without a quorum, nobody records that a node is lost, so the stored status is not
+/// shown.
+fn status_label(session: &Session, layout: &Layout, node: &Node) -> StatusLabel {
+    if !layout.has_quorum {
+        return match NodeId(node.id) == session.context.ledger.node() {
+            true => StatusLabel::new("warn", "bad", "this node, no quorum"),
+            false => StatusLabel::new("none", "", "unknown"),
+        };
+    }
+    let role = if node.leader { ", leader" } else { "" };
+    StatusLabel::new(format::node_icon(node), format::node_tone(node), machine::status(node) + role)
 }
 
 /// Returns the page's heading and subheading. The heading says whether all nodes are up, and the subheading
@@ -190,73 +211,17 @@ pub(super) async fn detail_page(Path(node): Path<u64>, session: Session) -> Page
         ));
         canvas.lanes.push(axis.tick_label_lane(format::relative_time_ticks(CHART_RANGE_MS, now)));
     }
-    let layout = Layout::new(&session, "/nodes").await;
+    let layout = Layout::new(&session, NODES_PATH).await;
     let is_removable = node.drained || node.status() == Some(NodeState::Lost);
-    let removal = if layout.is_admin() && is_removable {
-        Some(RemovalDialog::for_node(context, &node).await)
-    } else {
-        None
-    };
-    render(&NodePage { layout, node, detail, canvas, instances, removal })
+    let removal = (layout.is_admin() && is_removable).then(|| Removal::of(&session, node.id));
+    let status = status_label(&session, &layout, &node);
+    render(&NodePage { layout, node, status, detail, canvas, instances, removal })
 }
 
-/// Creates a join token and shows the command for joining the cluster with it.
-pub(super) async fn create_join_token(State(context): State<ApiContext>, form: PostedForm) -> PageResult {
-    let request = parse_join_token_form(&form.fields)?;
-    let response = Operations::create_join_token(&context, form.session.caller.clone(), request).await?;
-    let local_addr =
-        context.ledger.state().nodes.get(&context.ledger.node()).map(|node| node.control_addr.clone());
-    let join_command =
-        format!("temps server --join {} --token {}", local_addr.unwrap_or_default(), response.token);
-    let instruction = if request.uses == 1 { "On the new machine" } else { "On each new machine" };
-    let summary = machine::join_token_summary(request.ttl_ms, request.uses);
-    let title = format!(
-        "{summary}. {instruction}, add your --data-dir and --config options to this command and run it:"
-    );
-    let layout = Layout::new(&form.session, "/nodes").await;
-    render(&SecretPage { layout, title: &title, secret: &join_command, back_path: "/nodes" })
-}
-
-fn parse_join_token_form(fields: &FormFields) -> Result<CreateJoinTokenRequest, Status> {
-    let field_or_default = |name: &str, default: &'static str| match fields.get(name) {
-        "" => default.to_owned(),
-        text => text.to_owned(),
-    };
-    let ttl_ms = duration::parse(&field_or_default("ttl", DEFAULT_JOIN_TTL))
-        .map_err(|error| Status::invalid_argument(format!("invalid token lifetime: {error}")))?;
-    let uses_text = field_or_default("uses", "1");
-    let uses = uses_text
-        .parse()
-        .map_err(|_| Status::invalid_argument(format!("{uses_text:?} is not a valid number of machines")))?;
-    // The API would treat zero as unset.
-    if ttl_ms == 0 || uses == 0 {
-        let message = "both the token lifetime and the number of machines must be greater than zero";
-        return Err(Status::invalid_argument(message));
-    }
-    Ok(CreateJoinTokenRequest { ttl_ms, uses })
-}
-
-pub(super) async fn handle_action(
-    State(context): State<ApiContext>,
-    Path((node, action)): Path<(u64, String)>,
-    form: PostedForm,
-) -> PageResult {
-    let caller = form.session.caller;
-    match action.as_str() {
-        "cordon" => drop(Operations::cordon_node(&context, caller, CordonNodeRequest { node }).await?),
-        "uncordon" => drop(Operations::uncordon_node(&context, caller, UncordonNodeRequest { node }).await?),
-        "drain" => drop(Operations::drain_node(&context, caller, DrainNodeRequest { node }).await?),
-        "reboot" => {
-            Operations::reboot_node(&context, caller, RebootNodeRequest { node, force: false }).await?;
-        }
-        "remove" => {
-            let force = form.fields.is_set("force");
-            Operations::remove_node(&context, caller, RemoveNodeRequest { node, force }).await?;
-            return Ok(Redirect::to("/nodes").into_response());
-        }
-        other => return Err(PageError(Status::not_found(format!("unknown action {other:?}")))),
-    }
-    Ok(Redirect::to(&format!("/nodes/{node}")).into_response())
+pub(super) async fn doctor_page(session: Session) -> PageResult {
+    let findings =
+        Operations::diagnose(&session.context, session.caller.clone(), DiagnoseRequest {}).await?.findings;
+    render(&DoctorPage { layout: Layout::new(&session, NODES_PATH).await, findings })
 }
 
 #[cfg(test)]
