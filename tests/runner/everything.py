@@ -13,7 +13,7 @@ from common import BUILD, call, duration, run_main
 from reports import Result, TestId
 
 NEXTEST = "tests/runner/nextest"
-SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "containers", "storage", "drivers"]
+SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "dashboard", "containers", "storage", "drivers"]
 # The installation comes first, because the other parts test the optimised program that it builds.
 PARTS = ["installation", "crates", *SUITES]
 INSTALL_TEST = ("temps-tests::drivers", "installation::readme_commands_install_a_program_that_deploys")

@@ -8,6 +8,7 @@ pub mod gitea;
 pub mod log_collector;
 pub mod mail;
 pub mod name_server;
+pub mod npm;
 pub mod registry;
 pub mod resolver;
 pub(crate) mod server;

@@ -8,6 +8,7 @@ mod deployments;
 mod discovery;
 mod domains;
 mod nodes;
+mod pages;
 mod projects;
 mod walk;
 
