@@ -303,18 +303,6 @@ for (const type of ["focusin", "click"]) {
 }
 // The page may be the response to a form. A reload or a refresh must fetch the page, and not repeat the form.
 if (document.body.dataset.page) history.replaceState(null, "", document.body.dataset.page + location.hash);
-document.addEventListener("submit", (event) => {
-  const button = event.submitter;
-  // Without JavaScript, the server shows a confirmation page instead.
-  if (button?.name !== "ask") return;
-  if (confirm(`${button.value}?`)) {
-    button.removeAttribute("name");
-    // Restore the name after the form is submitted, so that the next click asks again.
-    setTimeout(() => (button.name = "ask"));
-  } else {
-    event.preventDefault();
-  }
-});
 if (main.dataset.live !== undefined) {
   document.addEventListener("input", (event) => {
     const form = event.target.closest("form");

@@ -9,13 +9,11 @@ mod access;
 mod canvas;
 mod choices;
 mod cluster;
-mod confirm;
 mod databases;
 mod deployments;
 mod domains;
 mod environment;
 mod error_page;
-mod form;
 mod format;
 mod forms;
 mod home;
@@ -23,12 +21,10 @@ mod image;
 mod instance_timeline;
 mod jobs;
 mod layout;
-mod lists;
 mod live;
 mod logs;
 mod nodes;
 mod notifications;
-mod outcome;
 mod phases;
 mod plot;
 mod previews;
@@ -51,7 +47,7 @@ use axum::Router;
 use axum::extract::{Path, Request, State};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::get;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERER};
@@ -60,8 +56,7 @@ use sha2::{Digest, Sha256};
 use tonic::{Code, Status};
 
 use crate::context::ApiContext;
-use error_page::{PageError, RetryForm};
-use session::FormSlot;
+use error_page::PageError;
 
 #[derive(rust_embed::RustEmbed)]
 #[folder = "assets/"]
@@ -186,12 +181,10 @@ fn referer_path(headers: &HeaderMap) -> String {
 /// Middleware that renders error pages and sets security headers. The content security policy lets a page
 /// connect only to cluster nodes, so that the page can check which nodes are reachable. Node addresses are
 /// revealed only to signed-in users.
-async fn finalize_response(State(context): State<ApiContext>, mut request: Request, next: Next) -> Response {
+async fn finalize_response(State(context): State<ApiContext>, request: Request, next: Next) -> Response {
     let is_get = request.method() == Method::GET;
     let back_path = referer_path(request.headers());
     let is_public = matches!(request.uri().path(), "/sign-in" | "/code" | "/second-factor" | "/health");
-    let (path, form_slot) = (request.uri().path().to_owned(), FormSlot::default());
-    request.extensions_mut().insert(form_slot.clone());
     let mut response = next.run(request).await;
     let is_error_page = response.extensions().get::<PageError>().is_some();
     if let Some(error) = response.extensions().get::<PageError>() {
@@ -202,12 +195,7 @@ async fn finalize_response(State(context): State<ApiContext>, mut request: Reque
                 format!("{} (this node has no quorum, so its data may be outdated)", error.0.message());
             PageError(Status::unavailable(message)).render(&back_path)
         } else {
-            let new_key = || format!("{:032x}", rand::random::<u128>());
-            let retry_fields = form_slot.fields().filter(|fields| fields.has_user_input());
-            error.render_with_form(
-                &back_path,
-                retry_fields.map(|fields| RetryForm { path: &path, fields, key: new_key() }),
-            )
+            error.render(&back_path)
         };
     }
     let mut policy = BASE_CSP.clone();

@@ -5,22 +5,19 @@
 //! origin, the origin must be this host.
 
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Redirect, Response};
 use http::header::COOKIE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use sha2::{Digest, Sha256};
 use temps_core::model::{ClusterState, Role, SESSION_COOKIE};
-use temps_identity::token::{SessionSecret, hashes_equal};
+use temps_identity::token::SessionSecret;
 use temps_wire::serve::PeerAddress;
 use tonic::Status;
 
-use super::confirm;
-use super::error_page::PageError;
-use super::form::FormFields;
 use super::forms::{FormContext, Notice};
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
@@ -93,57 +90,6 @@ impl FromRequestParts<ApiContext> for Session {
             let next_query = serde_urlencoded::to_string([("next", path)]).unwrap_or_default();
             Redirect::to(&format!("/sign-in?{next_query}")).into_response()
         })
-    }
-}
-
-/// Extractor for a form submitted by a signed-in user.
-pub(super) struct PostedForm {
-    pub(super) session: Session,
-    pub(super) fields: FormFields,
-}
-
-impl FromRequest<ApiContext> for PostedForm {
-    type Rejection = Response;
-
-    async fn from_request(request: Request, context: &ApiContext) -> Result<Self, Response> {
-        let (mut parts, body) = request.into_parts();
-        // Read fresh state, so that a sign-out, disabled account or reduced role on any node takes effect
-        // here. Skip this read if the request has no session, because it would only add a delay.
-        if session_secret(&parts.headers).is_some() {
-            context.read_fresh().await.map_err(|status| PageError(status).into_response())?;
-        }
-        let fresh_context = ApiContext { has_quorum: Some(true), ..context.clone() };
-        let mut session = Session::from_request_parts(&mut parts, &fresh_context).await?;
-        let fields = FormFields::read(&parts, body).await.map_err(PageError::into_response)?;
-        let submitted_hash = hex::encode(Sha256::digest(fields.get("word")));
-        if hashes_equal(&submitted_hash, &hex::encode(Sha256::digest(&session.forms.csrf_token))) {
-            if let Some(key) = fields.idempotency_key() {
-                session.caller = session
-                    .caller
-                    .with_idempotency_key(&key)
-                    .map_err(|status| PageError(status).into_response())?;
-            }
-            if let Some(slot) = parts.extensions.get::<FormSlot>() {
-                // A request has only one form, so the slot is still empty.
-                let _ = slot.0.set(fields.clone());
-            }
-            return match confirm::confirmation_page(&parts, &fields) {
-                Some(page) => Err(page),
-                None => Ok(Self { session, fields }),
-            };
-        }
-        let message = "the form was loaded in a different session; reload the page";
-        Err(PageError(Status::permission_denied(message)).into_response())
-    }
-}
-
-/// Request extension that stores the parsed form, so that the error page can redisplay the form.
-#[derive(Clone, Default)]
-pub(super) struct FormSlot(Arc<OnceLock<FormFields>>);
-
-impl FormSlot {
-    pub(super) fn fields(&self) -> Option<&FormFields> {
-        self.0.get()
     }
 }
 

@@ -8,12 +8,12 @@ mod domains;
 mod environment;
 pub(super) mod forms;
 mod jobs;
-mod lists;
 mod logs_page;
 mod names;
 mod nodes;
 mod notifications;
 mod previews;
+mod text;
 mod variables;
 mod volumes;
 
@@ -101,9 +101,7 @@ impl<'a> Browser<'a> {
     /// Extracts the CSRF token from the page at `path`.
     pub(super) async fn csrf_token(&self, path: &str) -> String {
         let page = self.get(path).await.text;
-        let offset =
-            page.find("name=\"form:token\" value=\"").or_else(|| page.find("name=\"word\" value=\""));
-        let offset = offset.expect("the page should contain a form");
+        let offset = page.find("name=\"form:token\" value=\"").expect("the page should contain a form");
         page[offset..].split('"').nth(3).unwrap().to_owned()
     }
 }

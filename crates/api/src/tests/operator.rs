@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use futures_util::stream::StreamExt;
 use temps_core::command::Action;
 use temps_core::model::{Cause, DeploymentId, InstanceId, NodeId, Phase};
-use temps_ledger::Ledger;
 use temps_wire::proto::CreateTokenRequest;
 
 use super::cluster::{Cluster, deploy};

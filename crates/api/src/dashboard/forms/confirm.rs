@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use temps_wire::proto::Comparison;
 
 use super::input::{Input, TOKEN_FIELD};
-use super::refusal::without_flags;
+use super::refusal::for_page;
 use super::sealed::{open, seal};
 use super::view::action_path;
 use crate::dashboard::session::Session;
@@ -121,5 +121,5 @@ impl Asked {
 }
 
 fn harm_text(text: &str) -> String {
-    without_flags(text, &[]).replace('`', "")
+    for_page(text).replace('`', "")
 }

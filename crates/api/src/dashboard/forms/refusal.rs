@@ -97,7 +97,7 @@ impl Refused {
     pub(super) fn status(&self) -> Status {
         let messages = self.refusal.errors.iter().map(|(name, message)| match name {
             Some(name) => format!("{name}: {message}"),
-            None => without_flags(message, &[]),
+            None => for_page(message),
         });
         Status::new(self.refusal.code, messages.collect::<Vec<_>>().join(" "))
     }
@@ -172,7 +172,7 @@ fn is_flag_of(control: &Control, flag: &str) -> bool {
 
 /// Rewrites a message, which the API words for the CLI too. A flag that has a control becomes that control's
 /// label. Advice that needs any other flag, or that is a whole command with flags, is left out.
-pub(super) fn without_flags(message: &str, controls: &[Control]) -> String {
+fn without_flags(message: &str, controls: &[Control]) -> String {
     let label =
         |flag: &str| controls.iter().find(|control| is_flag_of(control, flag)).map(|control| &control.label);
     let mut text = String::new();

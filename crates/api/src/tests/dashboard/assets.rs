@@ -11,7 +11,8 @@ use temps_wire::proto::{ListAssetsRequest, ListAssetsResponse, PurgeAssetsReques
 
 use super::super::cluster::{Cluster, artifact, deploy, digest};
 use super::super::http::{TestRequest, send};
-use super::lists::{DashboardUser, assert_contains};
+use super::Browser;
+use super::text::assert_contains;
 
 /// Deploys release `number` with an archive of three assets and one serving instance on node 1.
 async fn deploy_release(cluster: &Cluster, number: u64, content: &'static str) {
@@ -113,13 +114,13 @@ async fn archives_are_listed_and_purged() {
 #[tokio::test]
 async fn the_environment_page_lists_and_purges_archives() {
     let cluster = cluster_with_two_releases().await;
-    let user = DashboardUser::sign_in(&cluster).await;
-    let page = user.page("/projects/shop/production").await;
+    let user = Browser::sign_in(&cluster).await;
+    let page = user.get("/projects/shop/production").await.text;
     assert_contains(
         &page,
         &["Archived assets", "in use", "1 of 2", "Purge the archived assets of r1", "Purge all"],
     );
-    let purge = user.browser.submit("/projects/shop/production", "PurgeArchive", &[("release", "1")]).await;
+    let purge = user.submit("/projects/shop/production", "PurgeArchive", &[("release", "1")]).await;
     let page = purge.asked("assets of r1").done("Other archives (r2) may hold the same files").page;
     assert!(!page.contains("Purge the archived assets of r1"), "{page}");
     let states: Vec<_> =

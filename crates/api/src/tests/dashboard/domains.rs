@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::super::cluster::{Cluster, deploy};
 use super::forms::PageForm;
-use super::lists::{assert_contains, assert_not_contains};
+use super::text::{assert_contains, assert_not_contains};
 use super::{Browser, header};
 
 const PAGE: &str = "/domains";

@@ -7,7 +7,7 @@ use temps_ledger::Ledger;
 use super::super::cluster::{Cluster, deploy};
 use super::Browser;
 use super::forms::PageForm;
-use super::lists::{assert_contains, assert_not_contains};
+use super::text::{assert_contains, assert_not_contains};
 
 const OVERVIEW: &str = "/projects/shop/production";
 const SETTINGS: &str = "/projects/shop/production/settings";

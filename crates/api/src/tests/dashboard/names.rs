@@ -3,7 +3,8 @@ use temps_core::version::FORMAT_0_17;
 use temps_ledger::Ledger;
 
 use super::super::cluster::Cluster;
-use super::lists::{DashboardUser, assert_contains};
+use super::Browser;
+use super::text::assert_contains;
 
 /// The rule also holds in an upgraded cluster that has not switched its log format, and does not switch it.
 #[tokio::test]
@@ -12,18 +13,17 @@ async fn forms_create_a_name_only_on_purpose() {
     let mut state = ClusterState::clone(&current.log.state());
     state.version = FORMAT_0_17;
     for cluster in [current.serve_state(state).await, current] {
-        let (user, format) = (DashboardUser::sign_in(&cluster).await, cluster.log.state().version);
-        user.browser.submit("/deploy", "CreateProject", &[("project", "shop")]).await.done("was created");
-        let mut form = user.browser.fill("/domains", "AddDomain", &[("name", "www.example.com")]).await;
+        let (user, format) = (Browser::sign_in(&cluster).await, cluster.log.state().version);
+        user.submit("/deploy", "CreateProject", &[("project", "shop")]).await.done("was created");
+        let mut form = user.fill("/domains", "AddDomain", &[("name", "www.example.com")]).await;
         form.fields.insert(0, ("target".to_owned(), "shop/producton".to_owned()));
-        assert_eq!(user.browser.send(&form).await.refused("", "did you mean").status, 404);
+        assert_eq!(user.send(&form).await.refused("", "did you mean").status, 404);
         assert_eq!(cluster.log.state().environments.len(), 0);
 
-        user.browser
-            .submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", "producton")])
+        user.submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", "producton")])
             .await
             .done("was created");
-        user.browser.submit("/domains", "AddDomain", &[("name", "www.example.com")]).await.done("producton");
+        user.submit("/domains", "AddDomain", &[("name", "www.example.com")]).await.done("producton");
         assert_eq!(cluster.log.state().version, format);
     }
 }
@@ -31,16 +31,15 @@ async fn forms_create_a_name_only_on_purpose() {
 #[tokio::test]
 async fn a_mistyped_environment_has_no_pages() {
     let cluster = Cluster::start(1).await;
-    let user = DashboardUser::sign_in(&cluster).await;
+    let user = Browser::sign_in(&cluster).await;
     for environment in ["staging", "demo"] {
-        user.browser
-            .submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", environment)])
+        user.submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", environment)])
             .await
             .done("was created");
     }
-    assert_contains(&user.page("/").await, &["2 environments have no release yet"]);
-    assert_contains(&user.page("/projects/shop/staging").await, &["temps deploy shop -e staging"]);
+    assert_contains(&user.get("/").await.text, &["2 environments have no release yet"]);
+    assert_contains(&user.get("/projects/shop/staging").await.text, &["temps deploy shop -e staging"]);
     for tab in ["", "/deployments", "/logs", "/jobs", "/volumes", "/variables", "/domains", "/settings"] {
-        assert_eq!(user.browser.get(&format!("/projects/shop/stagin{tab}")).await.status, 404, "{tab}");
+        assert_eq!(user.get(&format!("/projects/shop/stagin{tab}")).await.status, 404, "{tab}");
     }
 }

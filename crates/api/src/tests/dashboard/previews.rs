@@ -10,7 +10,7 @@ use super::super::cluster::{Cluster, deploy, deploy_request};
 use super::super::http::{TestRequest, send};
 use super::Browser;
 use super::forms::Outcome;
-use super::lists::assert_contains;
+use super::text::assert_contains;
 use crate::auth::caller::Caller;
 use crate::operations::Operations;
 use crate::tests::timers::HANG_TIMEOUT;

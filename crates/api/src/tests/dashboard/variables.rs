@@ -5,7 +5,7 @@ use temps_core::model::Phase;
 use super::Browser;
 use super::environment::{finish, start, stored};
 use super::forms::PageForm;
-use super::lists::{assert_contains, assert_not_contains};
+use super::text::{assert_contains, assert_not_contains};
 
 const PAGE: &str = "/projects/shop/production/variables";
 
