@@ -11,6 +11,7 @@ const peerOrigins = JSON.parse(document.body.dataset.nodes || "[]");
 const SILENCE_TIMEOUT_MS = 6000;
 // How long a failover may take before the next node is tried.
 const FAILOVER_TIMEOUT_MS = 15000;
+const DOUBLE_CLICK_MS = 2000;
 let isPaused = false;
 let isFetching = false;
 let isRefreshQueued = false;
@@ -303,6 +304,12 @@ for (const type of ["focusin", "click"]) {
 }
 // The page may be the response to a form. A reload or a refresh must fetch the page, and not repeat the form.
 if (document.body.dataset.page) history.replaceState(null, "", document.body.dataset.page + location.hash);
+// The browser drops the response to the first click of a double click, which may carry a new session.
+let lastSubmit = {};
+document.addEventListener("submit", (event) => {
+  if (event.target === lastSubmit.form && event.timeStamp - lastSubmit.at < DOUBLE_CLICK_MS) event.preventDefault();
+  else lastSubmit = { form: event.target, at: event.timeStamp };
+});
 if (main.dataset.live !== undefined) {
   document.addEventListener("input", (event) => {
     const form = event.target.closest("form");

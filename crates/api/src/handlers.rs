@@ -4,7 +4,7 @@ pub(crate) mod access;
 pub(crate) mod backups;
 pub(crate) mod databases;
 pub(crate) mod deployments;
-mod merge;
+pub(crate) mod merge;
 pub(crate) mod monitoring;
 pub(crate) mod nodes;
 pub(crate) mod projects;

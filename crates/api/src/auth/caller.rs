@@ -73,6 +73,14 @@ impl Caller {
         Ok(self)
     }
 
+    /// Makes the next write take effect even if the request repeats an earlier one. This is for the audit entry of
+    /// an operation that acts outside the log, and therefore acts again.
+    pub(crate) fn without_deduplication(mut self) -> Self {
+        self.idempotency_key =
+            self.idempotency_key.map(|key| format!("{key}/{:032x}", rand::random::<u128>()));
+        self
+    }
+
     /// Returns the name of the token or user. Tokens and users share one namespace.
     #[must_use]
     pub fn name(&self) -> &str {

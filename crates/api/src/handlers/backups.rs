@@ -52,9 +52,7 @@ pub(crate) async fn save_backup(
     let file = create_backup(context, &caller).await?;
     // A download must not switch the log format, because it is the step before an upgrade.
     if context.ledger.state().format().audits_backup_downloads() {
-        // A request that repeats an idempotency key gets another backup, so it needs another entry.
-        let caller = caller.with_idempotency_key(&format!("{:032x}", rand::random::<u128>()))?;
-        context.propose(&caller, Command::DownloadBackup).await?;
+        context.propose(&caller.without_deduplication(), Command::DownloadBackup).await?;
     }
     let chunks: Vec<_> = (0..file.len())
         .step_by(CHUNK_BYTES)

@@ -93,6 +93,11 @@ async fn runs_a_command_with_the_release_of_a_deployment_or_says_why_not() {
         browser.submit("/projects/shop/production", "RunCommand", &values).await
     };
     assert!(run("1").await.page.contains("n1 ls"));
+    let form = browser
+        .fill("/projects/shop/production", "RunCommand", &[("command", "ls"), ("deployment", "1")])
+        .await;
+    assert!(browser.send(&form).await.page.contains("n1 ls"));
+    browser.send(&form).await.refused("", "not started again");
     run("2").await.refused("deployment", "has no deployment #2");
     run("x").await.refused("deployment", "whole number");
 

@@ -89,7 +89,8 @@ impl Action for RemoveDatabase {
             let users = wording::applications(&database);
             return Err(Refusal::outdated(format!("{} has been linked to {users}", database.name)));
         }
-        let question = Question::new(format!("Remove the database {}", database.name));
+        let id = session.context.ledger.state().project(&database.name).map(|project| project.id);
+        let question = Question::new(format!("Remove the database {}", database.name)).about(id);
         Ok(Some(question.detail(format!("{}.", wording::removal_effect(&database)))))
     }
 

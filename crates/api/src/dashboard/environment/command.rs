@@ -69,7 +69,12 @@ fn timeout_text() -> String {
 }
 
 impl Action for RunCommand {
-    async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
+    async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
+        if answer.is_repeated {
+            let message = "This page has already started the command, so it was not started again. To run it \
+                           once more, submit this form.";
+            return Err(Status::already_exists(message).into());
+        }
         Ok(Done::Page(run(session, self).await?))
     }
 }

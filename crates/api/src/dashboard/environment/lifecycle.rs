@@ -1,6 +1,7 @@
 //! The forms that take an environment offline and bring it back: stop, start, removal and maintenance mode.
 
 use temps_core::releasing::Scaling;
+use temps_core::workload::Workload;
 use temps_wire::proto::{
     EnvironmentStatus, HostName, Maintenance, RemoveEnvironmentRequest, SetMaintenanceRequest,
     StartEnvironmentRequest, StatusRequest, StopEnvironmentRequest,
@@ -101,10 +102,17 @@ impl Action for RemoveEnvironment {
         if !exists || env.standing() == Some(Standing::Removing) {
             return Err(Refusal::outdated(format!("somebody has already removed {}", self.target)));
         }
-        let mut question = Question::new(format!("Permanently remove {}", self.target)).detail(
-            "Its releases, history, variables, secrets, settings and certificates are deleted. Volumes stay on \
-             their node.",
-        );
+        let state = session.context.ledger.state();
+        let stored = state.environment(project, environment);
+        let is_preview = stored.is_some_and(|env| matches!(Workload::of(&state, env), Workload::Preview));
+        let mut question = Question::new(format!("Permanently remove {}", self.target))
+            .about(stored.map(|env| env.id))
+            .detail("Its releases, history, variables, secrets, settings and certificates are deleted.")
+            .detail(if is_preview {
+                "Its volumes are deleted too."
+            } else {
+                "Its volumes stay on their node."
+            });
         let status =
             Operations::status(&session.context, session.caller.clone(), StatusRequest::default()).await?;
         let is_link = |name: &HostName| name.project == *project && name.environment == *environment;

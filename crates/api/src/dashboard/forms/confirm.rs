@@ -20,11 +20,13 @@ pub(super) const ASKED_FIELD: &str = "form:asked";
 const ACCEPT_FIELD: &str = "form:accept";
 
 /// What an action is about to do.
-#[derive(Debug)]
+#[derive(Default)]
 pub(in crate::dashboard) struct Question {
     title: String,
     details: Vec<String>,
     comparison: Comparison,
+    /// Not shown, but part of the fingerprint.
+    target_id: String,
 }
 
 /// What the user has confirmed.
@@ -36,6 +38,8 @@ pub(in crate::dashboard) struct Answer {
     pub(in crate::dashboard) seen: Option<u64>,
     /// The deployment to which the comparison rolls back.
     pub(in crate::dashboard) target: Option<u64>,
+    /// Whether the same page has already sent the same input. The log then returns the first result again.
+    pub(in crate::dashboard) is_repeated: bool,
 }
 
 /// A form that waits for its confirmation.
@@ -60,13 +64,18 @@ struct ConfirmPage<'a> {
 impl Question {
     /// `title` names the action and its target, without a question mark: "Remove the domain example.com".
     pub(in crate::dashboard) fn new(title: impl Into<String>) -> Self {
-        Self { title: title.into(), details: Vec::new(), comparison: Comparison::default() }
+        Self { title: title.into(), ..Self::default() }
     }
 
     /// Adds a sentence about the consequences. It must not change with time alone, as an age does.
     pub(in crate::dashboard) fn detail(mut self, sentence: impl Into<String>) -> Self {
         self.details.push(sentence.into());
         self
+    }
+
+    /// Ties the answer to one object, so that it does not count for a later one of the same name.
+    pub(in crate::dashboard) fn about(self, id: impl std::fmt::Debug) -> Self {
+        Self { target_id: format!("{id:?}"), ..self }
     }
 
     /// Adds the differences between two releases. The user must accept each of its harms.
@@ -84,7 +93,8 @@ impl Question {
         if !accept.iter().all(|name| submitted.all(ACCEPT_FIELD).contains(name)) {
             return Err("Nothing was changed. Accept each change that is marked below, or go back.");
         }
-        Ok(Answer { accept, seen: Some(self.comparison.newest_deployment), target: self.comparison.target })
+        let (seen, target) = (Some(self.comparison.newest_deployment), self.comparison.target);
+        Ok(Answer { accept, seen, target, is_repeated: false })
     }
 
     pub(super) fn page(
@@ -110,7 +120,8 @@ impl Question {
     }
 
     fn fingerprint(&self) -> String {
-        hex::encode(Sha256::digest(format!("{self:?}")))
+        let Self { title, details, comparison, target_id } = self;
+        hex::encode(Sha256::digest(format!("{:?}", (title, details, comparison, target_id))))
     }
 }
 

@@ -68,9 +68,10 @@ async fn act<A: Action>(submission: &Submission) -> Result<PageResult, Refusal> 
     let form = A::parse(submission.input())?;
     // After a double click, the first request has changed the state that the question is about. The second
     // one gets the result of the first.
-    let question = if submission.is_repeated() { None } else { form.question(session).await? };
+    let is_repeated = submission.is_repeated();
+    let question = if is_repeated { None } else { form.question(session).await? };
     let answer = match (question, asked) {
-        (None, _) => Answer::default(),
+        (None, _) => Answer { is_repeated, ..Answer::default() },
         (Some(question), None) => return Ok(question.page(session, A::NAME, submitted, None)),
         (Some(question), Some(asked)) => match question.answer(asked, submitted) {
             Ok(answer) => answer,
@@ -101,7 +102,7 @@ impl Submission {
         session.forms.page = safe_redirect_path(input.get(PAGE_FIELD)).to_owned();
         let idempotency_key = match input.get(NONCE_FIELD) {
             "" => format!("{:032x}", rand::random::<u128>()),
-            _ => hash(&serde_json::to_string(&submitted).unwrap_or_default()),
+            _ => hash(&serde_json::to_string(&(form, &submitted)).unwrap_or_default()),
         };
         session.caller = session.caller.with_idempotency_key(&idempotency_key).map_err(refuse)?;
         Ok(Self { parts, session, has_quorum, submitted, asked, idempotency_key })

@@ -47,9 +47,14 @@ impl Action for RemovePreview {
         if !list_previews(session).await?.previews.iter().any(is_target) {
             return Err(Refusal::outdated(format!("the preview {target} no longer exists")));
         }
-        Ok(Some(
-            Question::new(format!("Remove the preview {target}")).detail("Its volumes are deleted with it."),
-        ))
+        let id = session
+            .context
+            .ledger
+            .state()
+            .environment(&target.project, &target.environment)
+            .map(|env| env.id);
+        let question = Question::new(format!("Remove the preview {target}")).about(id);
+        Ok(Some(question.detail("Its volumes are deleted with it.")))
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {

@@ -13,6 +13,7 @@ use crate::dashboard::forms::{
     Action, Address, Answer, Button, Done, Edit, Field, Pem, Question, Refusal, Secret, Stored, Text, form,
 };
 use crate::dashboard::session::Session;
+use crate::handlers::merge::is_same_server;
 use crate::operations::Operations;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -118,8 +119,21 @@ impl SaveRepository {
         self.changes_credentials() || self.user.is_some() || source.contains(&true) || server.contains(&true)
     }
 
+    fn leaves_server(&self) -> bool {
+        self.shown.is_some()
+            && self.url.is_changed
+            && !is_same_server(&self.url.shown.concat(), &self.url.value.0)
+    }
+
     /// Returns a request with every setting that the form shows, because an empty one would keep its value.
-    fn request(self, stored_root: Option<String>) -> ConnectRepositoryRequest {
+    fn request(mut self, mut stored_root: Option<String>) -> ConnectRepositoryRequest {
+        if self.leaves_server() {
+            // What the user has not touched describes the old server, which must not get the new credentials.
+            stored_root = None;
+            self.api.value = self.api.value.filter(|_| self.api.is_changed);
+            self.forge.value = self.forge.value.filter(|_| self.forge.is_changed);
+            self.allow_private.value &= self.allow_private.is_changed;
+        }
         // A token replaces the stored app, whose ID the form still shows.
         let gives_app = self.app_id.is_changed || self.app_key.is_some();
         let discards = self.discard || self.app_id.is_changed;
@@ -188,7 +202,11 @@ impl Action for SaveRepository {
                 question.detail("The default branch is deployed again, and approvals of forks are reset.");
         }
         // The form's folded fields may name a server that somebody else chose to receive the user's token.
-        if is_takeover {
+        if self.leaves_server() {
+            question = question.detail(
+                "This is another server, so the options that you have not changed return to their defaults.",
+            );
+        } else if is_takeover {
             question = question
                 .detail(format!("{} connected this repository. The credentials are sent to {url}.", old.by));
             if let Some(Address(api)) = &self.api.value {

@@ -131,7 +131,7 @@ pub(crate) async fn run(
         instance: start.instance.map(InstanceId),
         command: audit_summary(&start.words) + &deployment_suffix,
     });
-    context.propose_change(caller, command).await?;
+    context.propose_change(&caller.clone().without_deduplication(), command).await?;
     Ok(context.stream_while_authorized(caller, start_on(context, node, start, input).await?))
 }
 

@@ -4,6 +4,7 @@ use temps_ledger::Ledger;
 
 use super::super::cluster::Cluster;
 use super::Browser;
+use super::forms::PageForm;
 use super::text::assert_contains;
 
 /// The rule also holds in an upgraded cluster that has not switched its log format, and does not switch it.
@@ -42,4 +43,26 @@ async fn a_mistyped_environment_has_no_pages() {
     for tab in ["", "/deployments", "/logs", "/jobs", "/volumes", "/variables", "/domains", "/settings"] {
         assert_eq!(user.get(&format!("/projects/shop/stagin{tab}")).await.status, 404, "{tab}");
     }
+}
+
+#[tokio::test]
+async fn a_removal_does_not_take_a_later_environment_of_the_same_name() {
+    let cluster = Cluster::start(1).await;
+    let mut user = Browser::sign_in(&cluster).await;
+    user.submit("/deploy", "CreateProject", &[("project", "shop"), ("environment", "demo")])
+        .await
+        .done("created");
+    let removal = user.fill("/projects/shop/demo/settings", "RemoveEnvironment", &[]).await;
+    let yes = PageForm::confirmation(&user.press(&removal).await.text);
+
+    // The environment is replaced while the question is open.
+    let mut state = ClusterState::clone(&cluster.log.state());
+    let mut environment = state.environment("shop", "demo").unwrap().clone();
+    state.environments.remove(&environment.id);
+    environment.id.0 += 1;
+    state.environments.insert(environment.id, environment);
+    let later = cluster.serve_state(state).await;
+    user.cluster = &later;
+    let again = user.press(&yes).await;
+    assert!(again.status == 409 && again.text.contains("Permanently remove shop / demo?"), "{}", again.text);
 }

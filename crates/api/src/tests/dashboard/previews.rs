@@ -148,6 +148,12 @@ async fn a_repository_is_changed_from_its_stored_values() {
     assert_eq!(stored().app_id.as_deref(), Some("123"));
     save(&[("token", "again")]).await.done("was changed");
     assert_eq!((stored().app_id, stored().url.as_str()), (None, url.1));
+    // The token for another server does not go to the API of the old one.
+    save(&[("api", "https://api.old.example"), ("token", "old")]).await.done("was changed");
+    assert!(stored().api_url.is_some());
+    let moved = [("url", "https://gitlab.com/ann/shop"), ("token", "new")];
+    save(&moved).await.asked("This is another server").done("was changed");
+    assert_eq!((stored().api_url, stored().forge.as_str()), (None, "gitlab"));
 }
 
 #[tokio::test]
