@@ -191,10 +191,6 @@ pub(super) fn optional_duration(ms: &Option<u64>) -> String {
     ms.map_or_else(|| "–".to_owned(), text::duration)
 }
 
-pub(super) fn or_empty(text: &Option<String>) -> &str {
-    text.as_deref().unwrap_or_default()
-}
-
 /// Returns a notification channel's type. Needed because templates cannot access a field named `type`.
 pub(super) fn channel_type(notification: &Notification) -> &str {
     &notification.r#type

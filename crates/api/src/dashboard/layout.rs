@@ -42,8 +42,6 @@ pub(super) struct Layout {
     pub(super) quorum_at_risk: bool,
     /// The page reflects all changes up to this log index.
     pub(super) log_index: u64,
-    /// Idempotency key for the page's forms, so that submitting a form twice has no further effect.
-    pub(super) form_key: String,
     /// The problems and warnings that the user may see. Warnings come last.
     pub(super) problems: Vec<Problem>,
     /// Name and dashboard origin (base URL) of every other node.
@@ -99,7 +97,6 @@ impl Layout {
             has_quorum: snapshot.is_fresh,
             quorum_at_risk: state.nodes.len() > 2 && state.up_nodes().count() == state.nodes.len() / 2 + 1,
             log_index: session.log_index,
-            form_key: format!("{:032x}", rand::random::<u128>()),
             problems,
             peer_origins_json: serde_json::to_string(&origins).unwrap_or_default(),
             edge_port: local_edge_port(context, &state),
