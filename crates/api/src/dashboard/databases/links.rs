@@ -21,7 +21,9 @@ use crate::result::ApiResult;
 form! {
     pub(super) struct LinkDatabase(database: &Database, applications: &[(String, String)]) {
         database: String = Field::hidden(database.name.clone()),
-        target: Target = Field::choice("Application", applications.to_vec()).about(&["preview", "host name"]),
+        target: Target = Field::choice("Application", applications.to_vec())
+            .hint("Previews share no database with other environments. Restore a copy for them.")
+            .about(&["preview", "host name"]),
         variable: String = variable_field(wording::engine(database)),
         role: Option<String> = Field::text("Role")
             .example("app")

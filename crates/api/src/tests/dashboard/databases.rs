@@ -84,11 +84,9 @@ async fn a_link_replaces_a_value_only_after_a_question() {
 
     let outcome = browser.submit(PAGE, "UnlinkDatabase", &[]).await;
     outcome.asked("Its secret DATABASE_URL is removed.").done("shop / production was unlinked from orders.");
-    browser
-        .submit(PAGE, "LinkDatabase", &[("target", "shop/preview"), ("replace", "on")])
-        .await
-        .done("(preview)");
-    browser.submit(PAGE, "UnlinkDatabase", &[]).await.done("was unlinked");
+    let previews = [("target", "shop/preview"), ("replace", "on")];
+    let outcome = browser.submit(PAGE, "LinkDatabase", &previews).await;
+    outcome.refused("target", "linked to a permanent environment").refused("target", "Restore a copy");
     let outcome = browser.submit(PAGE, "RemoveDatabase", &[]).await.asked("Remove the database orders?");
     assert_eq!(outcome.done("The removal of orders has begun.").path, LIST);
 }
