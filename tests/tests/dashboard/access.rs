@@ -172,7 +172,7 @@ fn password_and_sessions(cluster: &Cluster, walk: &Walk) {
         Ok(json!(audit.matches("password change").count()))
     };
     walk.form("ChangePassword", "/account")
-        .is_for_every_user()
+        .needs_no_role()
         .fill("password", PASSWORD)
         .fill("new_password", NEW_PASSWORD)
         .fill("again", NEW_PASSWORD)
@@ -184,7 +184,7 @@ fn password_and_sessions(cluster: &Cluster, walk: &Walk) {
         .run();
 
     walk.form("SignOut", "/account")
-        .is_for_every_user()
+        .needs_no_role()
         .shows("I have a one-time code")
         .reads_with(ada)
         .expects(|ada| ada["sessions"] == 0)
@@ -215,7 +215,7 @@ fn password_and_sessions(cluster: &Cluster, walk: &Walk) {
 
 fn second_factor(cluster: &Cluster, walk: &Walk) {
     walk.form("SetUpSecondFactor", "/account")
-        .is_for_every_user()
+        .needs_no_role()
         .fill("password", PASSWORD)
         .invalid("password", "not the right one", "is wrong")
         .shows("Scan this QR code")

@@ -51,7 +51,7 @@ pub(crate) struct Case<'a> {
     pub(super) invalid: Vec<Invalid<'a>>,
     pub(super) accepts_any_text: bool,
     pub(super) acts_untouched: bool,
-    pub(super) is_for_every_user: bool,
+    pub(super) needs_no_role: bool,
     pub(super) question: Option<Box<dyn Text + 'a>>,
     pub(super) notice: Option<Box<dyn Text + 'a>>,
     pub(super) shown: Vec<Box<dyn Text + 'a>>,
@@ -82,7 +82,7 @@ impl<'a> Case<'a> {
             invalid: Vec::new(),
             accepts_any_text: false,
             acts_untouched: false,
-            is_for_every_user: false,
+            needs_no_role: false,
             question: None,
             notice: None,
             shown: Vec::new(),
@@ -139,8 +139,8 @@ impl<'a> Case<'a> {
     }
 
     /// States that the form needs no role, because it concerns the user's own account.
-    pub(crate) fn is_for_every_user(self) -> Self {
-        Self { is_for_every_user: true, ..self }
+    pub(crate) fn needs_no_role(self) -> Self {
+        Self { needs_no_role: true, ..self }
     }
 
     /// Expects a question that contains `text`, which should name the target.

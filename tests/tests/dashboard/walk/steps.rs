@@ -168,7 +168,7 @@ impl Case<'_> {
     fn submit_as_outsider(&self, form: &Form, before: &Value) -> Result {
         let (path, fields) = form.request(self.chrome())?;
         // Filters and the forms for signing in have other paths.
-        if self.is_for_every_user || !path.starts_with("/forms/") {
+        if self.needs_no_role || !path.starts_with("/forms/") {
             return Ok(());
         }
         self.walk.outsider.check_refused(&path, &fields)?;
