@@ -141,7 +141,7 @@ fn secrets(cluster: &Cluster, walk: &Walk) {
         .asks("Erase the previous values of LIVE_KEY")
         .says("were erased")
         .reads_with(|| Ok(json!(cluster.cli().text(&live_length)?.trim())))
-        .expects(|live| *live == length.get().to_string())
+        .expects(|live| *live == json!(length.get().to_string()))
         .undo_with(rotate)
         .run();
 }

@@ -1,10 +1,10 @@
 //! Tests for an environment's overview and settings.
 
-use temps_core::command::Action;
+use temps_core::command::{Action, Observation};
 use temps_core::model::{DeploymentId, Environment, Phase};
 use temps_ledger::Ledger;
 
-use super::super::cluster::{Cluster, deploy};
+use super::super::cluster::{Cluster, deploy, digest};
 use super::Browser;
 use super::forms::PageForm;
 use super::text::{assert_contains, assert_not_contains};
@@ -14,6 +14,7 @@ const SETTINGS: &str = "/projects/shop/production/settings";
 
 pub(super) async fn finish(cluster: &Cluster, content: &'static str, phase: Phase) {
     let deployment = DeploymentId(deploy(&cluster.client(), content).await);
+    cluster.report(1, Observation::Artifact { digest: digest(content), stored: true }).await;
     cluster.apply_plan(vec![Action::Begin { deployment }]).await;
     cluster.apply_plan(vec![Action::End { deployment, phase }]).await;
 }
@@ -44,7 +45,7 @@ async fn variables_and_settings_can_be_set_before_anything_is_deployed() {
         .submit(SETTINGS, "SaveSettings", &[("settings.health.path", "/up")])
         .await
         .done("health.path is /up");
-    let variables = "/projects/shop/staging/variables";
+    let variables = "/projects/shop/preview/variables";
     let page = browser.submit(variables, "SetVariable", &[("name", "KEY"), ("value", "CANARY")]).await.page;
     assert_contains(&page, &["<code>KEY</code>"]);
     assert_not_contains(&page, &["CANARY", "pending"]);
