@@ -25,6 +25,9 @@ fn stored(cluster: &Cluster, number: u64) -> Deployment {
 
 async fn succeed(cluster: &Cluster, number: u64) {
     let deployment = DeploymentId(number);
+    // A release is a target for rollbacks only while a node stores it.
+    let artifact = cluster.log.state().releases[&stored(cluster, number).to].artifact.clone().unwrap();
+    cluster.report(1, Observation::Artifact { digest: artifact.digest, stored: true }).await;
     let end = Action::End { deployment, phase: Phase::Succeeded };
     cluster.apply_plan(vec![Action::Begin { deployment }, Action::Watch { deployment }, end]).await;
 }
