@@ -73,10 +73,11 @@ async fn buttons_of_a_destination_report_their_results() {
         .await
         .refused("", "the backup to first failed: it is full");
     submit("BackUpNow", &[first], Ok(())).await.done("A backup was saved to first");
+    browser.submit(PAGE, "MakeDefaultDestination", &[first]).await.done("first is now the default");
     let outcome = browser.submit(PAGE, "MakeDefaultDestination", &[second]).await;
     outcome.asked("second the default destination instead of first").done("second is now the default");
-    let outcome = browser.submit(PAGE, "RemoveDestination", &[first]).await.done("first was removed");
-    assert!(!outcome.question.contains("is in use"), "{}", outcome.question);
+    let outcome = browser.submit(PAGE, "RemoveDestination", &[first]).await;
+    outcome.asked("Remove the destination first").done("first was removed");
     let outcome = browser.submit(PAGE, "RemoveDestination", &[second]).await;
     outcome.asked("is in use by the cluster's settings and secrets").done("second was removed");
     assert!(cluster.log.state().backup_destinations.is_empty());
