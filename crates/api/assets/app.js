@@ -294,12 +294,12 @@ localizeTimes(document);
 labelCells(document);
 new ResizeObserver(exposeScrolling).observe(main);
 const userMenu = document.querySelector(".user-menu");
-userMenu.addEventListener("keydown", (event) => {
+userMenu?.addEventListener("keydown", (event) => {
   if (event.key !== "Escape") return;
   userMenu.open = false;
   userMenu.querySelector("summary").focus();
 });
-for (const type of ["focusin", "click"]) {
+for (const type of userMenu ? ["focusin", "click"] : []) {
   document.addEventListener(type, (event) => (userMenu.open &&= userMenu.contains(event.target)));
 }
 // The page may be the response to a form. A reload or a refresh must fetch the page, and not repeat the form.
