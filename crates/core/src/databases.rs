@@ -189,7 +189,10 @@ impl<'a> DatabaseView<'a> {
     /// if the backups are only in the cluster.
     #[must_use]
     pub fn recovery_source(self) -> Option<FormerRepository> {
-        if let Some(former) = self.unreplaced_repository() {
+        // Older log formats consider only a database that has a destination.
+        let has_source =
+            self.database.settings.destination.is_some() || self.state.format().keeps_removed_databases();
+        if let Some(former) = self.unreplaced_repository().filter(|_| has_source) {
             return Some(former.clone());
         }
         let (destination, archive) = match self.store.previous_bucket() {

@@ -374,6 +374,11 @@ impl ApplyContext<'_> {
             return Ok(DatabaseOrigin { former_repository: Some(*id), ..origin });
         }
         let removed = self.state.removed_databases.get(&database.id);
+        if removed.is_none() && !is_live && store.previous_backups().is_some() {
+            return Err(conflict(format!(
+                "{name} has no primary, and the new place of its backups has none yet; `temps databases rm {name}` keeps the backups in their previous place, from which you can then restore it"
+            )));
+        }
         if let Some(removed) = removed {
             check_removed_origin(view, removed, target)?;
         } else if database.settings.destination.is_none() && view.instance(DatabasePart::Backups).is_none() {

@@ -202,6 +202,20 @@ fn restore_reads_the_cluster_if_the_bucket_got_no_backup() {
 }
 
 #[test]
+fn restore_without_a_primary_does_not_read_an_empty_place() {
+    let (mut cluster, _) = Cluster::with_backed_up_database();
+    cluster.add_bucket("temps");
+    cluster.advance(5_000);
+    cluster.report_backup(1);
+    cluster.move_backups_to("cluster");
+    cluster.state.databases.update_where(|_| true, |database| database.lock_holder = None);
+    let Command::Database { request, .. } = creation(Some(("db", None))) else { unreachable!() };
+    let restore = Command::Database { name: "copy".to_owned(), request };
+    assert!(cluster.rejection_message(restore).contains("keeps the backups in their previous place"));
+    assert_eq!(cluster.remove_and_find().database.settings.destination.as_deref(), Some("offsite"));
+}
+
+#[test]
 fn removed_database_keeps_the_bucket_until_its_new_place_has_a_backup() {
     for has_new_backup in [false, true] {
         let (mut cluster, _) = Cluster::with_backed_up_database();
