@@ -127,9 +127,7 @@ fn canary(cluster: &Cluster, walk: &Walk) -> Result {
         .says("continues with its next step")
         .reads_with(count("promoted"))
         .then(|| {
-            await_newest(cluster, "the next step", |d| {
-                d.count_events("traffic_shifted") > d.count_events("promoted")
-            })
+            await_newest(cluster, "the next step", |d| d.count_events("share") > d.count_events("promoted"))
         })
         .run();
     walk.form("CancelDeployment", page)
@@ -173,7 +171,7 @@ fn start_canary(cluster: &Cluster, version: &str) -> Result {
     let steps = vec![step(10)?, step(20)?, step(30)?];
     let app = app(version)?.set("deploy.strategy", "canary")?.set("deploy.canary.steps", steps)?;
     cluster.deploy_detached(&app.set("rollback.watch", "10m")?)?;
-    await_newest(cluster, "the first step", |deployment| deployment.has_event("traffic_shifted"))
+    await_newest(cluster, "the first step", |deployment| deployment.has_event("share"))
 }
 
 fn newest(cluster: &Cluster) -> Result<Deployment> {

@@ -277,7 +277,11 @@ fn environments(cluster: &Cluster, walk: &Walk) {
         .says("The environment shop / demo was created")
         .reads_with(exists)
         .expects(|exists| exists == true)
-        .undo(&["projects", "rm", "shop", "-e", "demo", "-y"])
+        .undo_with(|| {
+            // The page of the environment would report its removal as an error.
+            walk.open("/deploy")?;
+            cluster.cli().text(&["projects", "rm", "shop", "-e", "demo", "-y"]).map(drop)
+        })
         .run();
     walk.form("RemoveEnvironment", "/projects/shop/demo/settings")
         .asks("Permanently remove shop / demo")

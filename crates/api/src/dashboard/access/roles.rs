@@ -148,13 +148,16 @@ impl Action for ChangeRoles {
             let reach = match (self.shown_role, self.role) {
                 (_, Reach::Cluster(_)) => " in the whole cluster",
                 (Reach::Cluster(_), Reach::Projects) => ", and lose access to everything else",
-                (Reach::Projects, Reach::Projects) => "",
+                (Reach::Projects, Reach::Projects) => ", and keep their other roles",
             };
             question = question.detail(format!("They become {}{reach}.", responses::grant(Some(grant))));
         }
         if !request.remove_projects.is_empty() {
             question =
                 question.detail(format!("They lose access to {}.", request.remove_projects.join(", ")));
+        }
+        if *name == session.caller.name() && self.role != Reach::Cluster(Role::Admin) {
+            question = question.detail("This is your own account. Only another admin can undo the change.");
         }
         Ok(Some(question))
     }

@@ -15,6 +15,7 @@ use crate::dashboard::forms::{Action, Answer, Button, Done, Field, Pem, Question
 use crate::dashboard::layout::Layout;
 use crate::dashboard::session::Session;
 use crate::dashboard::{PageResult, render};
+use crate::handlers::routing::domains::normalise_domain;
 use crate::operations::Operations;
 
 const OWN_CERTIFICATE: &str = "Use your own certificate";
@@ -33,7 +34,7 @@ form! {
 
 impl Action for AddDomain {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        let name = self.name.to_lowercase();
+        let name = normalise_domain(&self.name)?;
         let domains = list(session).await?.domains;
         let has_certificate =
             domains.iter().any(|domain| domain.name == name && domain.certificate.is_some());
@@ -43,7 +44,7 @@ impl Action for AddDomain {
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
-        let (name, target) = (self.name.to_lowercase(), self.target);
+        let (name, target) = (normalise_domain(&self.name)?, self.target);
         let (certificate, key) = match (self.certificate, self.private_key) {
             (Some(Pem(certificate)), Some(Secret(Pem(key)))) => (certificate, key),
             (Some(_), None) => {

@@ -215,7 +215,7 @@ async fn propose_change(context: &ApiContext, caller: &Caller, command: Command)
 }
 
 /// Normalises a domain name. Also accepts a pasted URL without a path.
-fn normalise_domain(text: &str) -> ApiResult<String> {
+pub(crate) fn normalise_domain(text: &str) -> ApiResult<String> {
     limits::check_text_length("the domain", text)?;
     let invalid_domain_error = |reason: &str| {
         let format_hint = "use the form www.example.com, or *.example.com for all subdomains";

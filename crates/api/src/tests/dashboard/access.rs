@@ -52,7 +52,10 @@ async fn roles_start_as_stored_and_only_changes_are_sent() {
 
     // Pages that were loaded before a colleague's change do not undo it.
     let earlier = browser.fill(BOB, "ChangeRoles", &[("projects.blog", "")]).await;
-    change(&[("projects.shop", "admin")]).await.asked("They become admin in shop.").done("admin in shop.");
+    change(&[("projects.shop", "admin")])
+        .await
+        .asked("They become admin in shop, and keep their other roles.")
+        .done("admin in shop.");
     browser.send(&untouched).await.done("Nothing was changed");
     browser.send(&earlier).await.asked("They lose access to blog.").done("bob is now admin in shop.");
 

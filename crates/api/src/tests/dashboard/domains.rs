@@ -93,7 +93,7 @@ async fn verifies_domain_when_node_responds_at_every_address() {
         .await
         .done("127.0.0.1 belongs to shop / production. Point the DNS records of the domain");
     add("127.0.0.1").await.done("127.0.0.1 already belongs to shop / production.");
-    add("nowhere.invalid").await.done("belongs to");
+    add("https://Nowhere.invalid/").await.done("nowhere.invalid belongs to");
 
     let result_page = browser.submit(PAGE, "VerifyDomain", &[("name", "nowhere.invalid")]).await.page;
     assert_contains(&result_page, &["does not point to this cluster", "No address: ", "A or AAAA record"]);
