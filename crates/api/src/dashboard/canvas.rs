@@ -129,10 +129,12 @@ impl TimeAxis {
             let x_position = self.span.x_thousandths(at_ms);
             // Estimate half the text's width on a narrow chart, in thousandths of the chart's width.
             let half_width = text.chars().count() as u64 * 10;
-            let (anchor, left_edge) = match x_position {
-                0..=30 => ("start", x_position),
-                970.. => ("end", x_position.saturating_sub(2 * half_width)),
-                _ => ("middle", x_position.saturating_sub(half_width)),
+            let (anchor, left_edge) = if x_position <= half_width.max(30) {
+                ("start", x_position)
+            } else if x_position + half_width.max(30) >= 1_000 {
+                ("end", x_position.saturating_sub(2 * half_width))
+            } else {
+                ("middle", x_position - half_width)
             };
             if left_edge < next_free_x {
                 continue;

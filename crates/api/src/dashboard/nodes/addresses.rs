@@ -29,7 +29,7 @@ pub(in crate::dashboard) async fn addresses_page(session: Session) -> PageResult
 form! {
     pub(super) struct AddAddress() {
         address: String = Field::text("IP address or DNS name")
-            .example("192.0.2.10 or lb.example.com")
+            .example("192.0.2.10")
             .about(&["unicast", "address of node", "must be an IP address", "need a name", "is already a"]),
         method: String = Field::choice("Method", methods()),
         interface: Option<String> = Field::text("Network interface")
