@@ -22,7 +22,8 @@ pub(super) fn walk(cluster: &Cluster, walk: &Walk) -> Result {
     let (gitea, local) = (Gitea::start(cluster)?, Repository::init(cluster, PROJECT)?);
     commit(&local, "v1")?;
     gitea.host(PROJECT, &local)?;
-    let (url, token) = (gitea.url(PROJECT), fs::read_to_string(gitea.token_path())?);
+    let token_path = gitea.token_path();
+    let (url, token) = (gitea.url(PROJECT), fs::read_to_string(&token_path)?);
     let read = || settings(cluster, LIST, PROJECT, &["url", "forge", "api", "directory"]);
 
     walk.form("SaveRepository", PAGE)
@@ -53,7 +54,17 @@ pub(super) fn walk(cluster: &Cluster, walk: &Walk) -> Result {
         .says("The repository of shop was changed.")
         .reads_with(read)
         .expects(|repository| repository["api"] == *api)
-        .undo(&["repositories", "connect", &url, "-p", PROJECT, "--unset", "api"])
+        .undo(&[
+            "repositories",
+            "connect",
+            &url,
+            "-p",
+            PROJECT,
+            "--unset",
+            "api",
+            "--token-file",
+            &token_path,
+        ])
         .run();
 
     // The cluster has just polled, so it would not find these commits by itself for a minute.

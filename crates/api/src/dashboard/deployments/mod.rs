@@ -89,7 +89,8 @@ impl DeploymentPage {
             self.deployment.from_release.map_or_else(|| "nothing".to_owned(), |from| format!("r{from}"));
         match self.deployment.phase() {
             Some(Phase::Succeeded) if self.current_release == Some(self.deployment.release) => {
-                format!("{release} is live")
+                let state = if self.layout.has_quorum { "is live" } else { "was last known to be live" };
+                format!("{release} {state}")
             }
             Some(Phase::Succeeded) => format!("{release} was live"),
             Some(Phase::RolledBack) if self.deployment.serves_again => {

@@ -180,7 +180,7 @@ async fn shows_domain_origin_and_failed_renewal() {
     };
     cluster.write(Command::Certify(order_failure)).await;
     let page = browser.get(PAGE).await.text;
-    let renewal_text = "R11, until 2027-01-15 (renewal failed: no A, retrying at 2027-01-15T08:00:00Z)";
+    let renewal_text = "R11, until 2027-01-15 (renewal failed: no A, retrying at <time data-style=\"zoned\"";
     assert_contains(&page, &["not renewed</span>", renewal_text, ">being ordered</td>"]);
     assert_contains(&page, &["<td>default domain</td>", ">cannot be ordered for this domain</td>"]);
 

@@ -102,7 +102,10 @@ pub(super) fn check_clocks(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
         let fix = "run `timedatectl set-ntp true` on all machines";
         if *skew_ms > SKEW_ERROR_MS { check.add_problem(text, fix) } else { check.add_warning(text, fix) }
     }
-    check.findings_or_ok(format!("all clocks agree within {}", text::duration(SKEW_WARNING_MS)))
+    check.findings_or_ok(format!(
+        "the clocks of the nodes that responded agree within {}",
+        text::duration(SKEW_WARNING_MS)
+    ))
 }
 
 pub(super) fn check_engines(reports: &[NodeReport<'_>]) -> Vec<Diagnosis> {
