@@ -4,13 +4,15 @@ use serde_json::{Value, json};
 use temps_core::model::{Artifact, Spec};
 
 /// The commands whose lists only nodes write. Their lengths follow from the nodes, instances and volumes in the state. Refs
-/// and pull requests are limited where they are read, by the crates `git` and `control`.
-pub(crate) const WRITTEN_BY_NODES: [&str; 18] = [
+/// and pull requests are limited where they are read, by the crates `git` and `control`. A build's public variables are
+/// some of its environment's variables.
+pub(crate) const WRITTEN_BY_NODES: [&str; 19] = [
     "addresses/applied.",
     "addresses/assign.",
     "backups/tried.",
     "certify/issued.",
     "database_store.",
+    "deploy.source/build.options.public_variables",
     "liveness.",
     "notify/tried",
     "plan.",
@@ -81,6 +83,8 @@ pub(crate) const LISTS: &[List] = &[
     ("set_acme.acme.dns.zones", 100, |n| list(n, "zone#.test")),
     ("add_channel.receiver/email.to", 100, |n| list(n, "user#@example.com")),
     ("add_channel.projects", 100, |n| list(n, "project#")),
+    ("change_channel.receiver/email.to", 100, |n| list(n, "user#@example.com")),
+    ("change_channel.projects", 100, |n| list(n, "project#")),
 ];
 
 const ULIMITS: &str =
@@ -144,7 +148,7 @@ fn smallest_request(path: &str) -> Value {
         "set_acme" => {
             json!({ "acme": { "directory": "https://ca.test", "dns": { "provider": "p", "secret": "s" } } })
         }
-        "add_channel" => {
+        "add_channel" | "change_channel" => {
             let receiver = json!({
                 "type": "email", "host": "mail.test", "port": 25, "security": "tls", "from": "a@b.test", "to": ["c@b.test"],
             });

@@ -201,6 +201,8 @@ fn prepare(path: &str, count: usize) -> Cluster {
             .set_labels(NodeId(1), names(count + 1, "label#").map(|name| (name, "yes".to_owned())).collect());
     } else if path.contains("set_person") {
         requests.push(request("access/add_person.grant/Projects", 1));
+    } else if path.starts_with("change_channel") {
+        requests.push(request("add_channel.projects", 0));
     } else if path.contains("/update") {
         requests.push(request("database.request/create.changes.extensions", 0));
     } else if !path.starts_with("deploy.") {
