@@ -40,7 +40,8 @@ pub(crate) fn directory_of(program: &Path) -> Result<String> {
 /// Checks that each case is the last argument of a call in the Rust source.
 pub(crate) fn check_listed(source: &str, cases: &[String]) -> Result {
     check!(!cases.is_empty(), "found no cases");
-    let source = source.replace("])", ")");
+    // The formatter puts a long argument on a line of its own.
+    let source = source.replace(",\n    )", ")").replace("])", ")");
     let missing: Vec<_> = cases.iter().filter(|case| !source.contains(&format!("{case:?})"))).collect();
     check!(missing.is_empty(), "no test runs {missing:?}; add one for each in tests/tests/drivers");
     Ok(())
