@@ -2,6 +2,7 @@
 
 use askama::Template;
 use temps_core::model::User;
+use tonic::{Code, Status};
 
 use super::second_factor::{app_code_field, challenge_page};
 use super::sign_in::{
@@ -110,7 +111,10 @@ async fn verify_credentials(
     }
     let (context, name, address) = (&session.context, session.caller.name(), session.caller.client_ip);
     let verify = async {
-        let user = verify_password(context, name, &password, address, None).await?;
+        let user = verify_password(context, name, &password, address, None).await.map_err(|status| {
+            let is_wrong = status.code() == Code::Unauthenticated;
+            if is_wrong { Status::unauthenticated("the password is wrong") } else { status }
+        })?;
         if user.second_factor.is_some() {
             // Checking the code also creates a session. That is harmless, because the session is never sent
             // to a client, and a new password or a new app ends it.

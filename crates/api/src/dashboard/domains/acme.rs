@@ -24,7 +24,7 @@ form! {
             .about(&["directory"])
             .edited(),
         email: Edit<Option<String>> = Field::text("Contact email address")
-            .value(account.map(|account| account.contact.trim_start_matches("mailto:").to_owned()))
+            .value(account.map(email))
             .about(&["email"])
             .edited(),
         root: Edit<Option<Pem>> = Field::lines("Root certificate of the server (PEM)")
@@ -58,6 +58,10 @@ form! {
     } => Button::new(if account.is_some() { "Save" } else { "Order certificates" })
 }
 
+fn email(account: &Acme) -> String {
+    account.contact.trim_start_matches("mailto:").to_owned()
+}
+
 fn dns_providers() -> impl Iterator<Item = (&'static str, &'static str)> {
     [("", "None: use the HTTP challenge")].into_iter().chain(DNS_PROVIDERS.iter().map(|name| (*name, *name)))
 }
@@ -68,16 +72,30 @@ async fn stored_account(session: &Session) -> Result<Option<Acme>, Refusal> {
     Ok(list(session).await?.acme)
 }
 
+impl SetAcme {
+    /// Refuses to replace what somebody else has changed since the page was loaded.
+    fn check_stored(&self, account: &Acme) -> Result<(), Refusal> {
+        self.directory.check_stored("directory", &account.directory)?;
+        self.email.check_stored("email", &Some(email(account)))?;
+        self.root.check_stored("root", &Some(Pem(account.root.clone())))?;
+        self.profile.check_stored("profile", &Some(account.profile.clone()))?;
+        self.dns.check_stored("dns", &Some(account.dns.clone()))?;
+        self.dns_zones.check_stored("dns_zones", &Words(account.dns_zones.clone()))
+    }
+}
+
 impl Action for SetAcme {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
         match (stored_account(session).await?, self.is_new) {
             (Some(_), true) => Err(Refusal::outdated("automatic certificates have been set up meanwhile")),
             (None, false) => Err(Refusal::outdated("automatic certificates have been stopped meanwhile")),
-            (Some(account), false) if self.directory.is_changed => {
+            (Some(account), false) => {
+                self.check_stored(&account)?;
                 let (old, new) = (account.directory, &self.directory.value);
-                Ok(Some(Question::new(format!("Replace the account at {old} with one at {new}"))))
+                let question = Question::new(format!("Replace the account at {old} with one at {new}"));
+                Ok(self.directory.is_changed.then_some(question))
             }
-            _ => Ok(None),
+            (None, true) => Ok(None),
         }
     }
 

@@ -192,7 +192,9 @@ async fn shows_domain_origin_and_failed_renewal() {
     browser.send(&untouched).await.done("Nothing was changed");
     assert_eq!(cluster.log.state().tls.acme, before);
     // An outdated page changes only the field that was edited in it.
+    let other_email = browser.fill(PAGE, "SetAcme", &[("email", "other@example.com")]).await;
     browser.submit(PAGE, "SetAcme", &[("email", "tls@example.com")]).await.done("tls@example.com");
+    browser.send(&other_email).await.refused("email", "somebody has set this to tls@example.com");
     browser.send(&without_root).await.done("with the contact address tls@example.com");
     assert_eq!(cluster.log.state().tls.acme.clone().unwrap().root_cert, None);
     let outdated = browser.fill(PAGE, "SetAcme", &[("email", "late@example.com")]).await;

@@ -18,6 +18,8 @@ pub(super) use environments::add_waits;
 
 /// A wait that exceeds its deadline by this much counts as a problem, regardless of its cause.
 const OVERDUE_AFTER: Millis = 30_000;
+/// What happens at the deadline of a wait that Temps cannot end by itself.
+const OVERDUE: &str = "the wait is reported as overdue";
 /// How long a problem must last before it is reported.
 pub(crate) const REPORT_DELAY: Millis = 30_000;
 /// How long a reported problem must be absent to count as over. This keeps a crash loop from being reported

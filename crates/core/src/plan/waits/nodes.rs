@@ -1,13 +1,11 @@
 //! Explains why a drain or a reboot has not finished.
 
-use super::wait;
+use super::{OVERDUE, wait};
 use crate::model::{ClusterState, Millis, Node, NodeStatus, WaitSubject};
 use crate::nodes::drain::{self, RemainingItem, WaitReason};
 use crate::plan::Plan;
 use crate::plan::alerts::REBOOT_ALERT_DELAY;
 use crate::waits::{Wait, WayOut};
-
-const OVERDUE: &str = "the wait is overdue";
 
 pub(super) fn add_waits(state: &ClusterState, now: Millis, plan: &mut Plan) {
     let nodes = state.nodes.values().filter(|n| n.rebooting.is_some() || n.draining && !n.drained);

@@ -1,6 +1,6 @@
 //! Explains why a process has not reached its goal.
 
-use super::wait;
+use super::{OVERDUE, wait};
 use crate::model::{
     ClusterState, DesiredState, Environment, Instance, InstanceGroup, Millis, ObservedState, Release,
     ReleaseId, ReleaseVerdict, WaitSubject,
@@ -94,7 +94,7 @@ fn for_start(state: &ClusterState, subject: WaitSubject, goal: &Goal<'_>, instan
             ("the deployment fails", WayOut::Cancel(deployment))
         }
         Stage::Steady | Stage::Step { .. } | Stage::AfterSteps { .. } | Stage::Rollback { .. } => {
-            ("the wait is overdue", WayOut::Explain(instance.id))
+            (OVERDUE, WayOut::Explain(instance.id))
         }
     };
     let deadline = Some(instance.created_at.saturating_add(timeout));
@@ -151,7 +151,7 @@ fn for_edges(
     let since = newest_start.max(state.waits.get(&subject).map(|record| record.since));
     let since = since.filter(|_| plan.actions.len() == plan.environment_start).unwrap_or(now);
     let deadline = state.release(goal.release).map(|r| since.saturating_add(r.spec.deploy.deadline));
-    let found = wait(subject, blocker, (deadline, "the wait is overdue"), WayOut::Doctor);
+    let found = wait(subject, blocker, (deadline, OVERDUE), WayOut::Doctor);
     Wait { is_problem: blocked_route.is_some(), ..found }
 }
 
