@@ -4,7 +4,7 @@
 #
 # Without a registry, scripts/image first makes the two base images under the names that are used here.
 
-FROM rust:1.95.0-bookworm AS build
+FROM rust:1.100.1-bookworm AS build
 WORKDIR /source
 COPY scripts/setup scripts/setup
 RUN ./scripts/setup

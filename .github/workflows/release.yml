@@ -64,6 +64,9 @@ jobs:
         run: |
           sh dist/install.sh --client --prefix "$HOME/client" dist
           PATH=$HOME/client/bin:$PATH ./tests/client/smoke | diff digests/digests -
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Install with npm
         env:
           PLATFORM: ${{ matrix.platform }}

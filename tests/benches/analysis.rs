@@ -2,7 +2,7 @@
 //! one.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use temps_tests::console::{Console, Verdict};
 use temps_tests::error::Result;

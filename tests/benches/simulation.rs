@@ -1,7 +1,7 @@
 //! Simulates a deployment's watch period with the real state machine and planner. Traffic is generated
 //! randomly instead of coming from edges.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use temps_core::apply::apply;
 use temps_core::command::{Command, Entry, LOG_FORMAT, NewNode, Observation};

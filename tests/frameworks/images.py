@@ -75,7 +75,7 @@ def remove(root, *patterns):
 
 def node(root):
     unpack(root, SHELL, ("node", 1000))
-    output("micromamba", "create", "-y", "--always-copy", "-p", root / "usr/local", "-c", "conda-forge", "nodejs=22")
+    output("micromamba", "create", "-y", "--always-copy", "-p", root / "usr/local", "-c", "conda-forge", "nodejs=26")
     remove(root / "usr/local", "include", "share", "conda-meta", "lib/*.a", "lib/lib*san.so*", "lib/node_modules/npm/docs")
     shutil.copy(CERTIFICATES, root / CERTIFICATES[1:])
     # npm's script names the interpreter by the path of the directory in which it was installed.
@@ -119,7 +119,7 @@ def python(root):
 
 # What fills each image and returns its settings, and the official names that it stands in for.
 IMAGES = {
-    "node": (node, ["node:22", "node:22-slim"]),
+    "node": (node, ["node:26", "node:26-slim"]),
     "nginx": (nginx, ["nginxinc/nginx-unprivileged:stable-alpine"]),
     "python": (python, ["python:3.11", "python:3.11-slim"]),
 }

@@ -33,9 +33,8 @@ fn find_binary(variable: &str, name: &str) -> Result<PathBuf> {
 
 fn built_binary(name: &str) -> Result<PathBuf> {
     let current_exe = std::env::current_exe()?;
-    // Test executables are one directory deeper than other binaries.
-    let binary =
-        current_exe.ancestors().skip(1).take(2).map(|dir| dir.join(name)).find(|path| path.is_file());
+    // Test executables are in a subdirectory of the one with the other binaries.
+    let binary = current_exe.ancestors().skip(1).map(|dir| dir.join(name)).find(|path| path.is_file());
     binary.ok_or_else(|| {
         TestError::new(format!(
             "cannot find the binary `{name}` near {}; build it with: scripts/build",

@@ -137,7 +137,6 @@ fn find_zone(installed: &TimeZoneDatabase, name: &str) -> Option<TimeZone> {
 }
 
 fn parse_cron(expression: &str) -> Result<Cron, String> {
-    let expression = if expression.trim() == "@midnight" { "@daily" } else { expression };
     let is_name = expression.contains('@');
     let field_count = expression.split_whitespace().count();
     if !is_name && field_count != 5 {
@@ -152,7 +151,7 @@ fn parse_cron(expression: &str) -> Result<Cron, String> {
     // `5/15` is common for `5-59/15`.
     let parser =
         CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).sloppy_ranges(true).build();
-    let cron = parser.parse(expression).map_err(|error| match error {
+    let cron = parser.parse(&without_empty_entries(expression)).map_err(|error| match error {
         _ if is_name => "unknown name".to_owned(),
         CronError::InvalidPattern(reason)
         | CronError::IllegalCharacters(reason)
@@ -164,6 +163,13 @@ fn parse_cron(expression: &str) -> Result<Cron, String> {
         Ok(_) => Ok(cron),
         Err(_) => Err("there is no such date".to_owned()),
     }
+}
+
+/// Drops the stray commas of lists such as `1,15,`, which cron accepts and `croner` does not.
+fn without_empty_entries(expression: &str) -> String {
+    let entries =
+        |field: &str| field.split(',').filter(|entry| !entry.is_empty()).collect::<Vec<_>>().join(",");
+    expression.split_whitespace().map(entries).collect::<Vec<_>>().join(" ")
 }
 
 /// Explains common mistakes that `croner` accepts, or reports in its own terms.

@@ -41,6 +41,7 @@ fn reads_what_crontabs_contain() {
         ("0 0 L jan,feb *", "01-31 00:00 UTC, 02-28 00:00 UTC"),
         ("0 0 2 * MON", "01-02 00:00 UTC, 01-04 00:00 UTC"),
         ("0 0 29 2 *", "02-29 00:00 UTC, 02-29 00:00 UTC"),
+        ("0 0 2,,15, * *", "01-02 00:00 UTC, 01-15 00:00 UTC"),
         ("@midnight", "01-02 00:00 UTC, 01-03 00:00 UTC"),
     ] {
         assert_eq!(next_times(expression, "UTC", "2027-01-01T00:00:00.5Z", 2), expected, "{expression}");

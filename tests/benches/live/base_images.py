@@ -35,7 +35,7 @@ ENV NPM_CONFIG_OFFLINE=true
     # The lock file names exactly the packages that the image has.
     lock = stand_ins.output("docker", "run", "--rm", "--network", "none", image, "cat", "/opt/app/package-lock.json")
     (directory / "package-lock.json").write_text(lock)
-    return {"node:22": image, "node:22-slim": base}
+    return {"node:26": image, "node:26-slim": base}
 
 
 def django_images(directory):

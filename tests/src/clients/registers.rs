@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use http::Method;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::http_client::{HttpClient, HttpResponse};

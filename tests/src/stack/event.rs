@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::shop::{PROJECT, PowerLoss, QUEUE, Shop, set_secret_key};

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use temps_tests::app::App;
 use temps_tests::clients::cli::Cli;
 use temps_tests::clients::repository::Repository;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use temps_tests::clients::linearizability::{Action, Operation, check_exactly_once, check_linearizable};
 use temps_tests::clients::registers::{Client, REGISTER_NAMES, Registers};
 use temps_tests::cluster::backend::Backend;

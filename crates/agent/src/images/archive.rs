@@ -110,7 +110,10 @@ pub(super) fn patched_config(original: &[u8], layers: &[Blob]) -> Option<Vec<u8>
     }
     let sizes: Vec<_> = layers.iter().map(|layer| layer.size.to_string()).collect();
     let labels = config.pointer_mut("/config/Labels")?.as_object_mut()?;
-    labels.insert(ORIGINAL_LABEL.to_owned(), format!("sha256:{:x}", Sha256::digest(original)).into());
+    labels.insert(
+        ORIGINAL_LABEL.to_owned(),
+        format!("sha256:{}", hex::encode(Sha256::digest(original))).into(),
+    );
     labels.insert(LAYER_SIZES_LABEL.to_owned(), sizes.join(",").into());
     serde_json::to_vec(&config).ok()
 }
@@ -148,7 +151,7 @@ impl BlobImage {
 
     /// Returns the ID that containerd gives the image when it loads [`Self::oci_files`].
     pub(super) fn containerd_id(&self) -> String {
-        format!("sha256:{:x}", Sha256::digest(self.oci_manifest()))
+        format!("sha256:{}", hex::encode(Sha256::digest(self.oci_manifest())))
     }
 
     /// Returns the names and contents of the files that describe the image in the OCI format.

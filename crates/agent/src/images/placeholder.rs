@@ -26,7 +26,7 @@ impl ImageManager {
         }
         self.repair(FailedPulls::Skip).await?;
         let layers = vec![EMPTY_LAYER_DIGEST.to_owned()];
-        let image_id = format!("sha256:{:x}", Sha256::digest(config(&layers)));
+        let image_id = format!("sha256:{}", hex::encode(Sha256::digest(config(&layers))));
         let import = Import { tag: tag.to_owned(), image_id, layers: layers.clone() };
         let result = self.write_durably(Operation::Import(import), self.load_placeholder(&layers, Some(tag)));
         result.await.map_err(|error| EngineError::Refused(error.to_string()))?
@@ -62,7 +62,7 @@ fn config(layers: &[String]) -> String {
 
 fn image_archive(layers: &[String], tag: Option<&str>) -> io::Result<Vec<u8>> {
     let config = config(layers);
-    let config_name = format!("{:x}.json", Sha256::digest(&config));
+    let config_name = format!("{}.json", hex::encode(Sha256::digest(&config)));
     let manifest =
         json!([{ "Config": config_name, "RepoTags": tag.as_slice(), "Layers": layers }]).to_string();
     let mut archive = tar::Builder::new(Vec::new());

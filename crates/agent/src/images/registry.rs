@@ -155,7 +155,7 @@ impl Shared {
                 // Anything else is an index of manifests.
                 self.manifests.lock().extend(serde_json::from_slice::<PushedManifest>(&body));
                 with_status(StatusCode::CREATED)
-                    .header(DIGEST_HEADER, format!("sha256:{:x}", Sha256::digest(&body)))
+                    .header(DIGEST_HEADER, format!("sha256:{}", hex::encode(Sha256::digest(&body))))
             }
             _ => with_status(StatusCode::NOT_FOUND),
         })

@@ -124,7 +124,8 @@ pub(crate) fn app_path() -> PathBuf {
         return path.into();
     }
     let test_binary = std::env::current_exe().expect("the test binary has a path");
-    test_binary.ancestors().nth(2).expect("the binary is in target/debug/deps").join("examples/contained")
+    let mut paths = test_binary.ancestors().map(|dir| dir.join("examples/contained"));
+    paths.find(|path| path.is_file()).expect("`cargo test -p temps-agent` builds the example")
 }
 
 /// Imports a minimal image that contains a passwd file and the test application, installed as both `/app` and

@@ -105,7 +105,8 @@ async fn list_files(node: &Fixture, image: &str) -> BTreeMap<String, String> {
         // Older engines add the bits of the type.
         let mode = header.mode().expect("a mode") & 0o7777;
         let metadata = (header.entry_type(), mode, header.uid(), header.gid(), header.mtime());
-        let description = format!("{metadata:?} {:?} {:x}", entry.link_name(), Sha256::digest(content));
+        let description =
+            format!("{metadata:?} {:?} {}", entry.link_name(), hex::encode(Sha256::digest(content)));
         files.insert(String::from_utf8_lossy(&entry.path_bytes()).into_owned(), description);
     }
     files.retain(|path, _| path.starts_with("app/"));

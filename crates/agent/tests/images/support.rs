@@ -44,7 +44,8 @@ fn main() {
 
 /// Returns the statically linked program. The first test that needs it compiles it for all others.
 fn tool_binary() -> Vec<u8> {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("tool-{:x}", Sha256::digest(TOOL_SOURCE)));
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join(format!("tool-{}", hex::encode(Sha256::digest(TOOL_SOURCE))));
     std::fs::create_dir_all(&dir).expect("a directory");
     let lock = File::open(&dir).expect("opened");
     lock.lock().expect("locked");

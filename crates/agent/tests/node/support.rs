@@ -28,9 +28,8 @@ pub(crate) const NODE: NodeId = NodeId(1);
 /// Returns the path of the `examples/testapp.rs` binary, which `cargo test` builds with the tests.
 pub(crate) fn testapp_path() -> PathBuf {
     let test_binary = std::env::current_exe().expect("the test binary has a path");
-    let path = test_binary.parent().and_then(Path::parent).expect("target/debug").join("examples/testapp");
-    assert!(path.exists(), "{} is missing; `cargo test -p temps-agent` builds it", path.display());
-    path
+    let mut paths = test_binary.ancestors().map(|dir| dir.join("examples/testapp"));
+    paths.find(|path| path.is_file()).expect("`cargo test -p temps-agent` builds the example")
 }
 
 pub(crate) fn supervisor_command() -> (PathBuf, Vec<OsString>) {

@@ -11,7 +11,7 @@ use temps_core::model::{ClusterState, Index, Millis, Redacted, User, UserId};
 use temps_identity::seal::Seal;
 use temps_identity::token::SessionSecret;
 use tonic::Status;
-use totp_rs::{Algorithm, Secret, TOTP};
+use totp_rs::{Algorithm, Builder, Secret};
 
 use super::sessions::propose_access_change;
 use crate::context::ApiContext;
@@ -25,7 +25,7 @@ const CHALLENGE_PURPOSE: &str = "an unfinished sign-in";
 const CHALLENGE_TTL: Millis = 15 * 60 * 1_000;
 /// The number of digits in a TOTP code. Codes use 6 digits, 30-second steps and SHA-1, because no other
 /// combination works in all authenticator apps.
-const DIGITS: usize = 6;
+const DIGITS: u8 = 6;
 const STEP_SECONDS: u64 = 30;
 
 /// Proof that a user has passed the first step of a sign-in, and must now enter a TOTP code.
@@ -55,7 +55,7 @@ impl Challenge {
     /// Creates a challenge with a new TOTP key. Anyone who has this challenge can replace the user's second
     /// factor.
     pub(crate) fn for_enrolment(context: &ApiContext, user: &User) -> Self {
-        let key = Secret::Raw(rand::random::<[u8; 20]>().to_vec()).to_encoded().to_string();
+        let key = Secret::new_stack(rand::random()).to_base32();
         Self { new_key: Some(Redacted(key)), ..Self::for_sign_in(context, user) }
     }
 
@@ -132,24 +132,24 @@ impl Challenge {
 
 /// Returns the `otpauth://` URL that authenticator apps read from a QR code.
 pub(crate) fn enrolment_url(key: &str, name: &str, cluster_domain: &str) -> ApiResult<String> {
-    let mut totp = generator(key)?;
-    totp.issuer = Some(format!("Temps {cluster_domain}"));
-    totp.account_name = name.to_owned();
-    Ok(totp.get_url())
+    let builder =
+        generator(key)?.with_issuer(Some(format!("Temps {cluster_domain}"))).with_account_name(name);
+    builder.build().map_err(internal_error)?.to_url().map_err(internal_error)
 }
 
 /// Returns the time step for which `code` is valid. Accepts the step at the Unix time `seconds` and its two
 /// neighbours, to allow for slow typing and clock skew.
 fn matching_step(key: &str, code: &str, seconds: u64) -> ApiResult<Option<u64>> {
-    let totp = generator(key)?;
+    let totp = generator(key)?.build().map_err(internal_error)?;
     let code = code.replace(' ', "");
     let step = seconds / STEP_SECONDS;
-    Ok((step.saturating_sub(1)..=step + 1).rfind(|step| totp.check(&code, step * STEP_SECONDS)))
+    Ok((step.saturating_sub(1)..=step + 1).rfind(|step| totp.check(&code, step * STEP_SECONDS).is_some()))
 }
 
-fn generator(key: &str) -> ApiResult<TOTP> {
-    let key = Secret::Encoded(key.to_owned()).to_bytes().map_err(internal_error)?;
-    TOTP::new(Algorithm::SHA1, DIGITS, 0, STEP_SECONDS, key, None, String::new()).map_err(internal_error)
+fn generator(key: &str) -> ApiResult<Builder> {
+    let key = Secret::try_from_base32(key).map_err(internal_error)?;
+    let builder = Builder::new().with_secret(key).with_algorithm(Algorithm::SHA1).with_digits(DIGITS);
+    Ok(builder.with_step_duration(STEP_SECONDS).with_skew(0))
 }
 
 /// Returns the error for a wrong TOTP code. It includes this node's time, so that the user can spot a wrong

@@ -10,8 +10,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use argon2::Argon2;
-use argon2::password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString};
+use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
 use parking_lot::Mutex;
 use temps_core::backoff;
 use temps_core::model::Redacted;
@@ -158,7 +157,7 @@ impl SignInLimiter {
                     None => hash_password("")?,
                 };
                 let expected_hash = stored_hash.unwrap_or_else(|| dummy_hash.clone());
-                let expected_hash = PasswordHash::new(&expected_hash).map_err(|error| hash_error(&error))?;
+                let expected_hash = PasswordHash::new(&expected_hash).map_err(hash_error)?;
                 let is_match = Argon2::default().verify_password(password.as_bytes(), &expected_hash).is_ok();
                 Ok::<_, Status>((is_match && has_hash, dummy_hash))
             })
@@ -189,14 +188,12 @@ impl SignInLimiter {
 }
 
 fn hash_password(password: &str) -> ApiResult<String> {
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(|error| hash_error(&error))?;
     // Argon2id with 19 MiB, two passes and one lane: the OWASP minimum and the crate's default.
-    let hash =
-        Argon2::default().hash_password(password.as_bytes(), &salt).map_err(|error| hash_error(&error))?;
+    let hash = Argon2::default().hash_password(password.as_bytes()).map_err(hash_error)?;
     Ok(hash.to_string())
 }
 
-fn hash_error(error: &argon2::password_hash::Error) -> Status {
+fn hash_error(error: impl std::fmt::Display) -> Status {
     Status::internal(format!("the password could not be hashed: {error}"))
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream;
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 use temps_core::model::{Artifact, NodeId, Source};
 use temps_project::Directory;
 use temps_project::bundle::{self, Bundle, PackPlan, delta};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::civil::date;
 use jiff::{Timestamp, ToSpan};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use temps_core::apply::apply;
 use temps_core::command::{Command, Entry, JobCommand, LOG_FORMAT};
 use temps_core::model::{

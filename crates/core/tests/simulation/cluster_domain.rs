@@ -1,6 +1,6 @@
 //! The cluster's domain changes while projects are deployed and claim names under its current and former domains.
 
-use rand::Rng;
+use rand::RngExt;
 use temps_core::command::Command;
 use temps_core::routing::domains::{DomainOrigin, names};
 

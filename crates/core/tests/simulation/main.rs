@@ -21,7 +21,7 @@ mod world;
 use std::ops::Range;
 
 use proptest::prelude::{ProptestConfig, Strategy as _, any, proptest};
-use rand::Rng;
+use rand::RngExt;
 use temps_core::apply::apply;
 use temps_core::command::{Command, Entry, LOG_FORMAT, Resource};
 use temps_core::model::{

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use temps_core::command::{Command, Outcome, Rejection, Resource};
 use temps_core::model::{Commit, DeploymentId, Phase, Redacted, Release, Source, Spec};
 use temps_core::releasing::{Deploy, GivenSettings, Intent, Request, prepare};

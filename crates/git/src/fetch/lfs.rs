@@ -115,7 +115,7 @@ async fn save(server: &Remote, action: Action, file: &LfsFile, directory: &Path)
         output.write_all(&chunk).await?;
     }
     output.flush().await?;
-    if size == file.size && format!("{:x}", hasher.finalize()) == file.oid {
+    if size == file.size && hex::encode(hasher.finalize()) == file.oid {
         Ok(())
     } else {
         Err(Failure::usage("the server sent content that does not match the pointer"))

@@ -112,7 +112,7 @@ impl PasswordKeys {
             return None;
         }
         let mut keys = [0; 64];
-        let parameters = scrypt::Params::new(n.ilog2() as u8, r, p, keys.len()).ok()?;
+        let parameters = scrypt::Params::new(n.ilog2() as u8, r, p).ok()?;
         scrypt::scrypt(password.as_bytes(), salt, &parameters, &mut keys).ok()?;
         Some(Self(keys))
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use temps_tests::console::{Console, Verdict};
 use temps_tests::databases::faults::{Fault, ROLES, Trial, limit_volume_disks};

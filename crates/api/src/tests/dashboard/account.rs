@@ -1,7 +1,7 @@
 //! Signing in and out, and the user's own account.
 
 use temps_ledger::{Ledger, wall_clock};
-use totp_rs::{Algorithm, Secret, TOTP};
+use totp_rs::{Builder, Secret};
 
 use super::super::cluster::Cluster;
 use super::super::http::TestResponse;
@@ -29,9 +29,8 @@ async fn enter_password(cluster: &Cluster, password: &str) -> TestResponse {
 }
 
 fn app_code(key: &str, seconds_ahead: u64) -> String {
-    let key = Secret::Encoded(key.to_owned()).to_bytes().unwrap();
-    let app = TOTP::new(Algorithm::SHA1, 6, 0, 30, key, None, String::new()).unwrap();
-    app.generate(wall_clock() / 1_000 + seconds_ahead)
+    let app = Builder::new().with_secret(Secret::try_from_base32(key).unwrap()).build().unwrap();
+    app.generate(wall_clock() / 1_000 + seconds_ahead).to_string()
 }
 
 fn password_fields<'a>(current: &'a str, new: &'a str) -> Vec<(&'static str, &'a str)> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use temps_core::apply::apply;
 use temps_core::command::{Command, Entry, LOG_FORMAT, NotifyCommand, Receipt};
 use temps_core::model::{ClusterState, EventId, Index, Millis, NodeId, Notification};

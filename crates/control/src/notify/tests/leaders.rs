@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::{IteratorRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use temps_core::command::Command;
 use temps_core::model::{ChannelId, MAX_PENDING_NOTIFICATIONS, NodeId, Receiver, Topic};

@@ -1,7 +1,7 @@
 //! Tests for pruning old history.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Cluster, deploy, spec};
 use crate::command::{Action, Command, Observation, Resource};

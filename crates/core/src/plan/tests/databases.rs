@@ -10,7 +10,7 @@ mod valkey;
 mod versions;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Cluster, new_node, web_spec};
 use crate::apply::{Recovery, recover};

@@ -1,6 +1,6 @@
 //! The random applications, releases, faults and commands of a bad day.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use temps_core::command::{Command, JobCommand, JobOperation, Lifecycle, Reboot};
 use temps_core::model::{CronSchedule, JobSpec, Order, ProcessSpec, Schema, Spec};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use temps_core::command::{Command, NewSecret, Outcome, Rejection, Resource, SecretsChange};
 use temps_core::model::{
     ClusterState, DeploymentId, Environment, Instance, Millis, NodeId, Phase, Redacted, ReleaseId,

@@ -12,7 +12,7 @@ mod waits;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use rand::Rng;
+use rand::RngExt;
 
 use self::day::Day;
 

@@ -1,6 +1,6 @@
 //! Seeded generators for arbitrary commands that no correct node would propose.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use temps_core::command::{
     Access, Action, AddressCommand, CodeSignIn, Command, DataReport, DeliveryAttempt, DeliveryFailure,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use temps_core::model::{Artifact, ArtifactKind, Exit, Millis, NodeId, ObservedState, Variables};
 use temps_core::nodes::assignment::InstanceTask;

@@ -38,7 +38,7 @@ fn large_cluster_converges_after_random_faults() {
     world.faults = Faults::Enabled;
     for _ in 0..FAULT_TICKS {
         for _ in 0..=environments / ENVIRONMENTS_PER_ACTION {
-            let environment = rand::Rng::random_range(&mut world.rng, 0..environments);
+            let environment = rand::RngExt::random_range(&mut world.rng, 0..environments);
             world.project = format!("shop-{environment}");
             random_action(&mut world);
         }

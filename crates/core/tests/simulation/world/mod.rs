@@ -12,7 +12,7 @@ mod services;
 use std::collections::BTreeMap;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use temps_core::apply::apply;
 use temps_core::command::{Command, Entry, LOG_FORMAT, NewNode, Outcome, Receipt, Rejection};
 use temps_core::invariants;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use temps_core::command::{ArchiveResult, Command, Observation};
 use temps_core::model::{

@@ -1,7 +1,7 @@
 //! Simulates settings changes and redeployments.
 
 use proptest::prelude::{ProptestConfig, any, proptest};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use temps_core::command::{Command, Resource, SettingsChange};
 use temps_core::model::{DeploymentId, Phase, Setting, Settings, Spec};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::super::snapshot::MAX_WAL_SNAPSHOT_BYTES;
 use super::super::{LogStore, SnapshotStore};
