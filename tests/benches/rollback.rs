@@ -188,6 +188,6 @@ fn served_version(record: &RequestRecord) -> Option<(&str, bool)> {
 fn event_time(deployment: &Deployment, kind: &str) -> Result<SystemTime> {
     let event = deployment.events.iter().find(|event| event.kind == kind);
     let time = event.and_then(|event| event.time.parse::<Timestamp>().ok());
-    time.map(SystemTime::from)
+    time.and_then(|time| time.try_into().ok())
         .ok_or_else(|| TestError::new(format!("no {kind} event in the timeline:\n{}", deployment.timeline())))
 }

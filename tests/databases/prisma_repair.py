@@ -38,7 +38,7 @@ def instruct(number: int, awaits_report: bool, has_exited: bool = False) -> None
     logins = [{"name": f"temps_release_{number}", "password": "secret", "acts_as": "app"}]
     guard = {"id": number, "logins": logins, "max_blocking": 500, "has_exited": has_exited, "awaits_report": awaits_report}
     guard["run_flags"] = f"--deployment {number}"
-    node.instructions = cast(PostgresCopy, {"name": "copy-1", "primary": "copy-1", "accepts_revision": True, "guards": [guard]})
+    node.instructions = cast(PostgresCopy, {"name": "copy-1", "primary": "copy-1", "guards": [guard]})
 
 
 def prisma(user: str, arguments: str) -> subprocess.Popen[str]:

@@ -40,7 +40,7 @@ class Recover(unittest.TestCase):
             recover = f"{temps} cluster create root@b --recover --key-file recovery.key"
             refusal = world.run(f"{recover} {bucket} --backup {foreign_backup}", check=False)
             self.assertEqual((refusal.returncode, "is from another cluster" in refusal.stderr), (6, True), refusal.stderr)
-            self.assertIn("does not check which", world.run(f"{recover} {bucket} --from {released_packages('0.15.0')}", check=False).stderr)
+            self.assertIn("0.17 or newer", world.run(f"{recover} {bucket} --from {released_packages('0.15.0')}", check=False).stderr)
             self.assertIn("proves that the cluster saved it", world.run(f"{recover} --backups /srv/share --dry-run").stderr)
             output = world.run(f"{recover} {bucket} 2>&1").stdout
             print(output)
@@ -55,19 +55,19 @@ class Recover(unittest.TestCase):
             self.assertRegex(world.run(f"{temps} backups").stdout, r"offsite .* ok, the default +\d\S+ for a\w+64")
 
     def protect_upgraded_cluster(self, world: World, bucket: str) -> None:
-        """Begins with a released version, which saves no package, and with a package that no machine keeps."""
-        world.run(f"temps cluster create root@a --domain apps.example.com --key-file recovery.key --from {released_packages('0.15.0')}")
+        """Begins with a released version, and with a package that no machine keeps."""
+        world.run(f"temps cluster create root@a --domain apps.example.com --key-file recovery.key --from {released_packages('0.17.0')}")
         world.run(f"temps backups add offsite {bucket.replace('--backups', '--to')}")
         wait_until("the bucket has a backup", lambda: destination(world, "offsite")["last"], 60)
-        self.assertEqual(packages_in_bucket(world), [])
         world.run("temps nodes upgrade -y && ssh root@a rm -r /var/cache/temps")
-        wait_until("the bucket has the package, before the log format is switched", lambda: packages_in_bucket(world), 180)
+        version = world.run("temps --version").stdout.split()[1]
+        wait_until("the bucket has the new package before the switch", lambda: version in str(packages_in_bucket(world)), 180)
         world.servers["a"].run("install -d -o temps /srv/share")
         world.run("temps cluster upgrade -y && temps backups add share --to /srv/share")
         world.run("temps backups protect offsite -y && temps deploy hello hello -y")
         wait_until("the bucket has the image", lambda: re.search("code +nothing +nothing", world.run("temps backups").stdout), 180)
         wait_until("both have the package", lambda: all(destination(world, name)["package"] for name in ["offsite", "share"]), 180)
-        self.assertEqual(destination(world, "offsite")["package"]["version"], world.run("temps --version").stdout.split()[1])
+        self.assertEqual(destination(world, "offsite")["package"]["version"], version)
         # The recovered cluster would not find this directory writable.
         world.run("temps backups rm share")
         previous = destination(world, "offsite")["last"]

@@ -17,18 +17,27 @@ CRASH_LATER = f"""sed -i '/^Type=/a ExecStartPost=sh -c "(sleep 7; kill -9 $$MAI
 HANG_AT_START = f"""sed -i 's|^ExecStart=.*|ExecStart=/usr/bin/env --ignore-signal=TERM sleep infinity|' {UNIT}"""
 
 
+def upgrade_to_0_17(world: World) -> None:
+    old = released_program("0.17.0")
+    upgrade = f"{old} nodes upgrade --from {released_packages('0.17.0')}"
+    wait_until("the cluster is healthy", lambda: world.run(f"{upgrade} --dry-run", check=False).returncode == 0, 300)
+    world.run(f"{upgrade} -y && {old} cluster upgrade -y", timeout=1200)
+
+
 class Upgrade(unittest.TestCase):
-    def test_upgrade_from_0_15_fails_no_request(self) -> None:
-        released = released_packages("0.15.0")
+    def test_upgrade_of_a_cluster_from_0_15_fails_no_request(self) -> None:
+        old, released = released_program("0.17.0"), released_packages("0.17.0")
         with World("a", "b", "c") as world:
             repack(world, "garbage", "echo garbage >files/usr/bin/temps")
             repack(world, "exits", f"sed -i 's/temps server$/& --unknown/' {UNIT}")
             repack(world, "crashes", CRASH_LATER)
-            world.run(f"temps cluster create root@a root@b root@c --domain apps.example.com --from {released}")
+            world.run(f"{old} cluster create root@a root@b root@c --domain apps.example.com --from {released_packages('0.15.0')}")
             world.provide_images()
-            world.run("temps databases create db --for shop && temps deploy shop shop -y", timeout=1200)
+            world.run(f"{old} databases create db --for shop && {old} deploy shop shop -y", timeout=1200)
+            self.assertIn("upgrade every node to 0.17", world.run("temps nodes upgrade -y", check=False).stderr)
+            upgrade_to_0_17(world)
             wait_until("the database has its copies", lambda: world.run("temps nodes upgrade --dry-run", check=False).returncode == 0, 300)
-            # Delete these files, which a cluster that was set up by hand with 0.15 does not have.
+            # Delete these files, which a cluster that was set up by hand does not have.
             world.run("rm .config/temps/machines.toml && for name in a b c; do ssh root@$name rm -r /var/cache/temps; done")
             self.assertIn("name all machines once", world.run("temps nodes upgrade -y", check=False).stderr)
             state = "cat /etc/temps/server.toml; docker ps --quiet"
@@ -39,7 +48,7 @@ class Upgrade(unittest.TestCase):
                     result = world.run(f"temps nodes upgrade root@a root@b root@c -y --from {package}", check=False)
                     print(result.stderr)
                     self.assertEqual(result.returncode, code)
-                    self.check_version(world, "0.15.0")
+                    self.check_version(world, "0.17.0")
                     for server in world.servers.values():
                         server.run("! nft list table inet temps")
                 status = json.loads(world.run("temps cluster status --json").stdout)
@@ -63,16 +72,16 @@ class Upgrade(unittest.TestCase):
             world.run("temps cluster upgrade -y")
             self.assertIn("cannot read", world.run(f"temps nodes upgrade --downgrade --from {released}", check=False).stderr)
 
-    def test_upgrade_from_0_16_with_both_databases_fails_no_request(self) -> None:
+    def test_upgrade_from_0_17_with_both_databases_fails_no_request(self) -> None:
         """Follows all steps of docs/operate/upgrades.md, on a cluster that the old client has created."""
-        old = released_program("0.16.0")
+        old = released_program("0.17.0")
         with World("a", "b", "c") as world:
             world.run(
                 f"""set -e; cd shop; cp {CHECKOUT}/tests/servers/shop_with_valkey.py .
                 sed -i 's/python3-psycopg2/& python3-redis/' Dockerfile
                 sed -i 's/web:application/shop_with_valkey:application/' temps.toml"""
             )
-            world.run(f"{old} cluster create root@a root@b root@c --domain apps.example.com --from {released_packages('0.16.0')}")
+            world.run(f"{old} cluster create root@a root@b root@c --domain apps.example.com --from {released_packages('0.17.0')}")
             world.provide_images()
             world.run(f"{old} databases create db --pool --for shop", timeout=1200)
             world.run(f"{old} databases create queue --engine valkey --for shop", timeout=1200)
@@ -81,7 +90,7 @@ class Upgrade(unittest.TestCase):
 
             with self.visitors(world, "-X POST http://shop.apps.example.com/orders") as statuses:
                 changes = json.loads(world.run("temps nodes upgrade --dry-run --json --from dist").stdout)["changes"]
-                self.assertEqual(changes, {"images": ["shop (production)"]})
+                self.assertEqual(changes, {})
                 print(world.run("temps nodes upgrade -y --from dist").stderr)
                 self.check_version(world, current_version(world))
                 world.run("temps cluster upgrade -y")
@@ -100,8 +109,10 @@ class Upgrade(unittest.TestCase):
         with World("a") as world:
             a = world.servers["a"]
             repack(world, "exits", f"sed -i 's/temps server$/& --unknown/' {UNIT}")
-            world.run(f"temps cluster create root@a --domain apps.example.com --from {released_packages('0.15.0')}")
-            world.run("temps deploy hello hello -y")
+            old = released_program("0.17.0")
+            world.run(f"{old} cluster create root@a --domain apps.example.com --from {released_packages('0.15.0')}")
+            world.run(f"{old} deploy hello hello -y")
+            upgrade_to_0_17(world)
             # The application's container holds a connection to sshd.
             pid = "$(docker inspect --format '{{.State.Pid}}' $(docker ps --quiet --filter label=dev.temps.process=web | head -n 1))"
             a.run(f"systemd-run --unit client nsenter --target {pid} --net bash -c 'exec 3<>/dev/tcp/{a.private_ip}/22; sleep infinity'")

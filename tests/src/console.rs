@@ -37,7 +37,6 @@ impl Console {
 }
 
 /// Runs a program and converts its verdict to an exit code. On an interrupt, the program cleans up and fails.
-#[must_use]
 pub fn run(json: bool, program: impl FnOnce(Console) -> Result<Verdict>) -> ExitCode {
     let console = Console { json };
     let verdict = wait::fail_on_signals().and_then(|()| program(console));

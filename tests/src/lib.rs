@@ -20,3 +20,6 @@ pub mod services;
 pub mod stack;
 pub mod stateful;
 pub mod wait;
+
+// See `Cargo.toml`.
+use regex_syntax as _;

@@ -132,7 +132,6 @@ impl InstanceLogs {
     ///
     /// If a response to a failed health check is stored, the stream begins with that response, even if it is
     /// newer than the log lines. The stored response is omitted if `tail` is 0.
-    #[must_use]
     pub fn lines(
         &self,
         instance: InstanceId,

@@ -56,9 +56,9 @@ impl AssetCollector {
     }
 
     /// Returns the HTTP status of the home page. Retries after a 5xx response until the warm-up period is
-    /// over. Returns `None` if the task sets no warm-up period, or if a request fails.
+    /// over. Returns `None` if a request fails.
     async fn home_status(&self) -> Option<u16> {
-        let deadline = Instant::now() + Duration::from_millis(self.task.warm_up?);
+        let deadline = Instant::now() + Duration::from_millis(self.task.warm_up);
         let path = format!("{}/", self.task.path_prefix);
         loop {
             let status = self.client.fetch_status(self.upstream_path(&path)).await.ok()?;

@@ -36,7 +36,6 @@ use temps_core::model::{
 };
 use temps_core::nodes::assignment::{Assignment, AssignmentUpdater};
 use temps_core::routing::table::EdgeReport;
-use temps_core::version::LogFormat;
 use temps_ledger::{Ledger, LedgerError, Proposal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -367,8 +366,6 @@ impl Reconciler {
 
     fn send_report(&mut self, now: Instant) {
         self.traffic_history.record(&self.edge.borrow(), &self.assignment.missing_baselines, now);
-        self.node_monitor.condition.reports_arch = self.assignment.reports_architecture;
-        self.node_monitor.condition.log_format = self.assignment.log_format;
         self.node_monitor.condition.set_reachability(&self.edge.borrow(), &self.assignment.facts);
         let inputs = ReportInputs {
             freshness: self.freshness(),
@@ -378,18 +375,14 @@ impl Reconciler {
             stored_digests: &self.store.list(),
             recorded_digests: &self.reported_artifacts,
             baselines: self.traffic_history.baselines(),
-            builds: self.builds.results(&self.assignment),
+            builds: self.builds.results(),
             archives: self.archives.results(),
             node_facts: self.node_monitor.condition.pending_update(&self.assignment.facts, now),
         };
         let mut facts = collect_facts(&inputs);
         facts.extend(self.error_counts.facts());
         facts.extend(self.smoke_tests.facts());
-        if let Some(failures) = self
-            .traffic_history
-            .failures()
-            .filter(|_| LogFormat(self.assignment.log_format).counts_unanswered_requests())
-        {
+        if let Some(failures) = self.traffic_history.failures() {
             facts.extend(failing_requests::facts(failures, &self.assignment.failing_environments));
         }
         let Some(command) = self.outbox.next_report(facts, self.reported_boot, now) else { return };

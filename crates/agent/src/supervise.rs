@@ -111,7 +111,6 @@ impl ExitRecord {
 }
 
 /// Runs the supervisor until the application exits. Implements the hidden `supervise DIR` subcommand.
-#[must_use]
 pub fn supervise(dir: &Path) -> ExitCode {
     match run(dir) {
         Ok(()) => ExitCode::SUCCESS,

@@ -100,10 +100,7 @@ impl<'a> ViewBuilder<'a> {
             path_prefix: release
                 .filter(|r| r.spec.processes.values().any(|process| process.http))
                 .map(|r| r.spec.routes.path_prefix.clone()),
-            verdict: release
-                .filter(|_| self.state.format().has_verdicts())
-                .map(|r| r.verdict.as_str().to_owned())
-                .unwrap_or_default(),
+            verdict: release.map(|r| r.verdict.as_str().to_owned()).unwrap_or_default(),
             waiting: env
                 .filter(|_| !d.phase.is_terminal())
                 .map(|e| waits::of_environment(self.state, e, self.now))

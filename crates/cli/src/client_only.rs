@@ -47,7 +47,6 @@ struct IgnoredArgs {
 }
 
 /// The entry point of the client-only program.
-#[must_use]
 pub fn client_main() -> ExitCode {
     if cfg!(panic = "abort") {
         exit_on_panic();

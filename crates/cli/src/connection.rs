@@ -23,7 +23,7 @@ pub(crate) fn token_from_settings(settings: &Settings) -> Result<ApiToken, Failu
 }
 
 pub(crate) fn connect(endpoints: Vec<String>, token: &ApiToken, settings: &Settings) -> Client {
-    let client = temps_deploy::connection::connect(endpoints, token);
+    let client = temps_deploy::connection::connect(endpoints, token).with_version_check();
     // `TEMPS_PATIENCE` overrides the retry timeout. It is not listed in the help because only tests and
     // fail-fast scripts need it.
     match settings

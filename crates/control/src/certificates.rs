@@ -372,9 +372,7 @@ impl OrderContext {
         warn!(name, error = failure.reason, "certificate order failed");
         let (now, reason) = (wall_clock(), failure.reason.clone());
         let retry_at = now + backoff(attempts, failure.retry_after);
-        let earliest_retry_at = shortest_pause(attempts, failure.retry_after)
-            .filter(|_| self.ledger.state().format().retries_certificates_early())
-            .map(|pause| now + pause);
+        let earliest_retry_at = shortest_pause(attempts, failure.retry_after).map(|pause| now + pause);
         let update = AcmeUpdate::Failed { name: name.clone(), reason, retry_at, earliest_retry_at };
         if let Err(error) = self.propose(update).await {
             debug!(name, error, "failed to record the certificate order failure");

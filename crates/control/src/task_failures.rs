@@ -41,14 +41,13 @@ pub async fn report_task_failures(ledger: Arc<dyn Ledger>) {
 fn next_report(ledger: &dyn Ledger, state: &ClusterState) -> Option<Command> {
     let (node, failures) = (ledger.node(), ledger.tasks().failures());
     let is_recorded = state.task_failures.get(&node).into_iter().flatten().eq(&failures);
-    (!is_recorded && state.format().records_problems() && state.nodes.contains_key(&node))
+    (!is_recorded && state.nodes.contains_key(&node))
         .then_some(Command::Problems(ProblemCommand::TaskFailures { node, failures }))
 }
 
 #[cfg(test)]
 mod tests {
     use temps_core::model::ClusterState;
-    use temps_core::version::FORMAT_0_16;
     use temps_ledger::{Ledger, MemoryLedger};
 
     use super::next_report;
@@ -62,9 +61,6 @@ mod tests {
         for task in 0..100 {
             ledger.tasks().record_final(&format!("task {task}"), Err("x".repeat(2_000)));
         }
-        let mut old_state = ClusterState::clone(&ledger.state());
-        old_state.version = FORMAT_0_16;
-        assert_eq!(next_report(&*ledger, &old_state), None, "a report would prevent a downgrade");
         write(&ledger, report(&ledger).unwrap()).await;
         assert_eq!(report(&ledger), None);
 

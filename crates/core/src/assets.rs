@@ -32,8 +32,7 @@ pub struct ArchiveTask {
     /// Whether the edge strips the path prefix before forwarding requests.
     pub strip_prefix: bool,
     /// How long the node retries a home page that responds with server errors, before it reports the error.
-    /// If `None`, the home page is not checked, because the log format cannot record the result.
-    pub warm_up: Option<Millis>,
+    pub warm_up: Millis,
 }
 
 /// Returns an archive task if the release's archive is pending and `instance` is the release's oldest
@@ -53,10 +52,7 @@ pub(crate) fn archive_task(state: &ClusterState, instance: &Instance) -> Option<
         directories: spec.assets.directories.clone(),
         path_prefix: spec.routes.path_prefix.trim_end_matches('/').to_owned(),
         strip_prefix: spec.routes.options.strip_prefix,
-        warm_up: state
-            .format()
-            .checks_home_pages()
-            .then(|| (spec.rollback.watch / 2).clamp(MIN_WARM_UP, MAX_WARM_UP)),
+        warm_up: (spec.rollback.watch / 2).clamp(MIN_WARM_UP, MAX_WARM_UP),
     })
 }
 

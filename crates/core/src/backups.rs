@@ -156,8 +156,7 @@ pub(crate) fn opens_database(state: &ClusterState, database: &Database) -> bool 
 pub fn pending_destination<'a>(state: &ClusterState, database: &'a Database) -> Option<&'a String> {
     let (name, image) = (database.settings.destination.as_ref()?, state.environments.get(&database.image)?);
     let destination = state.backup_destinations.get(name)?;
-    let is_working = state.format().records_backup_contents()
-        && destination.failure.is_none()
+    let is_working = destination.failure.is_none()
         && destination.images.failure.is_none()
         && image.current.is_some_and(|release| state.can_start(release));
     (is_working && !(opens_database(state, database) && images::are_saved_in(state, image, name)))

@@ -48,10 +48,6 @@ pub const IN_CLUSTER: &str = "cluster";
 /// The name of [`Database::image`].
 pub const IMAGE_ENVIRONMENT: &str = "image";
 
-/// Marker that is sent after the dump in a database import, so that the receiver can tell a complete dump
-/// from a broken connection.
-pub const END_OF_DUMP: &[u8] = b"\0end of the dump\0";
-
 impl Database {
     /// Derives 64 hexadecimal digits for one purpose. The result must never change.
     #[must_use]

@@ -1,4 +1,4 @@
-//! Code that only old log formats and old nodes need.
+//! Code that only the replay of old log formats needs.
 //!
 //! None of it may change or be removed, because every version of Temps must open the data of all earlier
 //! versions. Callers check the [`LogFormat`](crate::version::LogFormat) before they call this code.
@@ -6,6 +6,4 @@
 mod backoff;
 pub(crate) mod defaults;
 mod domains;
-mod traffic;
 mod upgrade;
-pub(crate) mod wording;

@@ -10,11 +10,10 @@ mod target;
 
 use std::collections::BTreeMap;
 
-use crate::legacy::wording;
 use crate::model::{
     Cause, CertificateId, CertificateOrigin, ClusterState, DAY, Deployment, DeploymentKind,
     DeploymentSnapshot, Event, EventGroup, EventKind, EventSubject, InstanceId, JobProblem, Millis, NodeId,
-    Notification, Phase, Topic,
+    Notification, Topic,
 };
 use crate::nodes::outage;
 use crate::routing::{address, domains};
@@ -294,15 +293,6 @@ fn describe_deployment(
             }
             lines.extend(traffic_line(d).into_iter().chain(d.incidents.describe()));
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
-            // Add the "Roll back" line as long as any node runs an older version that adds it. The text is
-            // part of the state hash, so all nodes must produce the same text.
-            if d.phase == Phase::Failed
-                && !matches!(stage, Stage::Finalizing | Stage::Serving)
-                && !LogFormat::of_all_nodes(state).allows_new_wording()
-            {
-                let (project, environment) = (subject.project, subject.environment);
-                lines.push(format!("Roll back: temps deployments rollback -p {project} -e {environment}"));
-            }
             subject.failure_message(stage)
         }
         Topic::NodeLost
@@ -337,21 +327,16 @@ fn describe_deployment(
         | Topic::PreviewRemoved
         | Topic::Test => return,
     };
-    if !LogFormat::of_all_nodes(state).allows_new_wording() {
-        lines = lines.iter().map(|line| wording::reword(line)).collect();
-    }
     notification.details = lines;
     let reason = sanitize(&reason.unwrap_or_default(), MAX_LINE_CHARS);
     let environment = state.environments.get(&d.environment);
-    // Omit the URL while older nodes remain: they do not store it, so their state hash would differ.
-    let has_url = LogFormat::of_all_nodes(state).has_notification_urls();
     notification.deployment = Some(DeploymentSnapshot {
         number: d.id,
         phase: d.phase,
         reason,
         commit: commit.map(|commit| commit.hash.clone()).unwrap_or_default(),
         pull_request: environment.and_then(|e| e.preview.as_ref()?.rules.pull_request),
-        url: environment.filter(|_| has_url).and_then(|e| address::url(state, e)).unwrap_or_default(),
+        url: environment.and_then(|e| address::url(state, e)).unwrap_or_default(),
     });
 }
 

@@ -27,7 +27,7 @@ pub const LISTING_STREAM: &str = "refs";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefListing {
-    /// Whether the cluster's log format can record refs.
+    /// Always true. Clients of version 0.17 require it.
     pub is_recorded: bool,
     /// Refs by full name.
     pub refs: BTreeMap<String, ListedRef>,
@@ -45,13 +45,6 @@ pub struct ListedRef {
 #[must_use]
 pub fn pull_number(reference: &str) -> Option<u64> {
     reference.strip_prefix(PULL_PREFIX)?.parse().ok()
-}
-
-/// Returns whether the cluster records refs. A push never raises the log format, which would rule out a
-/// downgrade.
-#[must_use]
-pub fn is_recorded(state: &ClusterState) -> bool {
-    state.format().records_pushed_refs()
 }
 
 /// Lists the refs of the remote for `directory` in `project`.
@@ -92,7 +85,7 @@ pub fn list(state: &ClusterState, project: &str, directory: &str) -> RefListing 
         let is_redeployable = branch.is_some() && deployment.is_some_and(|id| !is_live(state, id));
         refs.insert(name.clone(), ListedRef { hash: Some(hash.clone()), is_redeployable });
     }
-    RefListing { is_recorded: is_recorded(state), refs }
+    RefListing { is_recorded: true, refs }
 }
 
 /// Returns whether git accepts `name` as a full ref name, and the name is short enough to be stored.

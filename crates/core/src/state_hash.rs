@@ -5,6 +5,7 @@
 
 use std::io::{BufWriter, Write};
 
+use digest_io::IoWrapper;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
@@ -12,7 +13,6 @@ use crate::command::{Outcome, Receipt, Rejection};
 use crate::model::{
     AuditEntry, AuditOutcome, Cause, ClusterState, Deployment, Event, EventKind, MachineEvent,
 };
-use crate::version::LogFormat;
 
 impl ClusterState {
     /// Returns the hex SHA-256 of the whole state. Equal logs give equal hashes within one program version.
@@ -21,13 +21,9 @@ impl ClusterState {
         digest(|out| encode(out, self))
     }
 
-    /// Returns the hash that nodes compare. Equal logs give equal hashes regardless of message wording. Falls
-    /// back to the full hash while any node runs an older version that only computes the full hash.
+    /// Returns the hash that nodes compare. Equal logs give equal hashes regardless of message wording.
     #[must_use]
     pub fn comparable_hash(&self) -> String {
-        if !LogFormat::of_all_nodes(self).allows_new_wording() {
-            return self.hash();
-        }
         digest(|out| self.write_without_messages(out))
     }
 
@@ -76,10 +72,10 @@ impl ClusterState {
 }
 
 fn digest(write_content: impl FnOnce(&mut BufWriter<&mut dyn Write>)) -> String {
-    let mut hasher = Sha256::new();
+    let mut hasher = IoWrapper(Sha256::new());
     // No explicit flush is needed: the writer flushes when it is dropped, and writing to a digest cannot fail.
     write_content(&mut BufWriter::new(&mut hasher));
-    hex::encode(hasher.finalize())
+    hex::encode(hasher.0.finalize())
 }
 
 /// Encodes a value as `MessagePack`. `out` has the same type as the writer of the snapshot codec, so that the

@@ -1,27 +1,21 @@
-//! Chooses a log format that every node understands while two versions of Temps run side by side.
+//! Log formats: every one is read, and only the current one and that of version 0.17 are written.
 //!
-//! A new cluster uses the newest format. A cluster created by an older version keeps that version's format,
-//! so it can still be downgraded. The format changes once all nodes are upgraded and an admin uses a feature
-//! that the older version lacks.
+//! A new cluster uses the current format. A cluster of version 0.17 keeps that version's format, so that it can
+//! still be downgraded, until all nodes are upgraded and an admin uses a feature that 0.17 lacks. In an older
+//! format, a node only replays the log, and the cluster's next change is the switch to the format of 0.17.
 //!
-//! Each released version of Temps has one format, and a cluster only ever switches to one of those formats.
-//! The formats between them come from development versions. Their constants remain, because entries in those
-//! formats must still replay.
+//! The formats between the released ones come from development versions. Their constants remain, because entries
+//! in those formats must still replay.
 
 mod behavior;
-mod min_format;
-mod release;
+mod new_features;
 mod switch;
 
-use crate::apply::{has_stale_build_secrets, retires_inherited_secret};
-use crate::command::{Command, DatabaseRequest, LOG_FORMAT, Lifecycle, Rejection};
-use crate::databases::IN_CLUSTER;
-use crate::model::{ClusterState, NodeId, NodeStatus};
-use crate::rollout::promotion::release_to_keep;
-use crate::routing::{address, moved_domains, shared_hosts};
+use crate::command::{Command, LOG_FORMAT, Rejection};
+use crate::model::{ClusterState, Node};
 
 pub use behavior::LogFormat;
-pub use release::{Feature, newest_feature};
+pub use new_features::new_feature;
 pub(crate) use switch::can_switch_to;
 pub use switch::switch_before;
 
@@ -82,6 +76,10 @@ pub const FORMAT_0_17: u16 = 22;
 /// The log format of version 0.18.
 pub const FORMAT_0_18: u16 = 23;
 
+/// The two ways to this version from one before 0.17.
+pub const UPGRADE_REMEDY: &str = "upgrade every node to 0.17 and run `temps cluster upgrade` first, or stop all \
+                                  servers and start this version on the same data";
+
 /// The log formats of released versions. Neither their encoding nor the effect of their entries may change.
 pub const RELEASED_FORMATS: &[u16] =
     &[FIRST_FORMAT, COMPACT_FORMAT, DATABASES_FORMAT, FORMAT_0_16, FORMAT_0_17];
@@ -118,12 +116,6 @@ pub fn supported_by(program_version: &str) -> u16 {
     row.map_or(LOG_FORMAT, |(_, format)| *format)
 }
 
-/// Returns the first program version that supports a log format, as major and minor.
-#[must_use]
-pub fn first_supporting(format: u16) -> Option<(u32, u32)> {
-    FORMATS_BY_VERSION.iter().find(|(_, newest_format)| *newest_format >= format).map(|(version, _)| *version)
-}
-
 #[must_use]
 pub fn major_minor(program: &str) -> Option<(u32, u32)> {
     let mut numbers = program.split(['.', '-', '+']).map(|number| number.parse().ok());
@@ -141,158 +133,64 @@ pub fn supported_by_all(state: &ClusterState) -> u16 {
     state.nodes.values().map(|node| supported_by(&node.version)).min().unwrap_or(LOG_FORMAT)
 }
 
-/// Returns the log format in which to write a command. That is the cluster's current format if it suffices,
-/// and otherwise the format of the newest Temps version that all nodes support.
+/// Returns the log format in which to write a command. That is the cluster's format if it suffices.
 ///
 /// # Errors
-/// Fails if a node runs a version that does not support the command.
+/// Fails if a node runs a version that does not support the command, or if the cluster's format is too old to run.
 pub fn for_command(state: &ClusterState, command: &Command) -> Result<u16, Rejection> {
-    if matches!(command, Command::Init { .. }) {
+    let active_format = current(state);
+    if active_format == LOG_FORMAT || matches!(command, Command::Init { .. }) {
         return Ok(LOG_FORMAT);
     }
-    let mut required_format = min_format::for_command(command);
-    let active_format = current(state);
-    if matches!(command, Command::Upgrade) && active_format < LOG_FORMAT {
-        required_format = required_format.max(active_format + 1);
+    if !state.format().can_run() {
+        return for_old_cluster(state, command);
     }
-    let mut removed_node = None;
-    // With an older log format, the removed node's applications would restart elsewhere on empty volumes.
-    if let Command::RemoveNode { node, force: true } = command
-        && has_volumes(state, *node)
-    {
-        required_format = MACHINES_FORMAT;
-        // A lost node cannot be upgraded, but it will never read another log entry, so its version is
-        // ignored.
-        removed_node =
-            state.nodes.get(node).filter(|node| node.status == NodeStatus::Lost).map(|node| node.id);
+    let is_required = new_features::is_required(state, command);
+    let old_nodes = nodes_before(state, LOG_FORMAT);
+    if old_nodes.is_empty() && (is_required || new_features::is_preferred(state, command)) {
+        return Ok(LOG_FORMAT);
     }
-    // With an older log format, the command would report success but leave the secret in the previews.
-    if active_format < ISOLATION_FORMAT
-        && matches!(command, Command::SetSecrets(change) if retires_inherited_secret(state, change))
-    {
-        required_format = required_format.max(ISOLATION_FORMAT);
-    }
-    // Require log format 22 to promote a release that is already fully rolled out and is only being
-    // monitored. Older formats refuse such a promotion.
-    if matches!(command, Command::Promote { deployment, .. } if release_to_keep(state, *deployment).is_some())
-    {
-        required_format = required_format.max(FORMAT_0_17);
-    }
-    // With an older log format, the choice to leave a database's backups in the cluster would not be recorded.
-    if let Command::Database { name, request: DatabaseRequest::Update { changes, .. } } = command
-        && changes.destination.as_deref() == Some(IN_CLUSTER)
-        && state.databases.values().any(|d| d.name == *name && d.settings.destination.is_none())
-    {
-        required_format = required_format.max(FORMAT_0_18);
-    }
-    let desired_format = required_format.max(preferred_format(state, command));
-    if desired_format <= active_format {
+    if !is_required {
         return Ok(active_format);
     }
-    let nodes = || state.nodes.values().filter(|node| Some(node.id) != removed_node);
-    let available_format = nodes().map(|node| release_format(&node.version)).min().unwrap_or(LOG_FORMAT);
-    if required_format <= active_format {
-        return Ok(if desired_format <= available_format { available_format } else { active_format });
-    }
-    if required_format <= available_format {
-        return Ok(available_format);
-    }
-    let old_nodes = nodes().filter(|node| release_format(&node.version) < required_format);
-    let names: Vec<_> = old_nodes.map(|node| format!("{} ({})", node.name, node.version)).collect();
     Err(Rejection::Conflict {
         reason: format!(
             "these nodes run an older version of temps that does not support this operation: {}; upgrade them first",
-            names.join(", ")
+            old_nodes.join(", ")
         ),
     })
+}
+
+/// Lets nodes record their versions, and switches to the format of version 0.17 once a majority can read it. With
+/// fewer, the switch would stop the servers that the quorum needs. It does not wait for all, because a node may
+/// be lost.
+fn for_old_cluster(state: &ClusterState, command: &Command) -> Result<u16, Rejection> {
+    let old_nodes = nodes_before(state, FORMAT_0_17);
+    match command {
+        Command::UpdateNode { .. } => Ok(current(state)),
+        Command::Upgrade if old_nodes.len() * 2 < state.nodes.len() => Ok(FORMAT_0_17),
+        _ => Err(Rejection::Conflict { reason: old_format_error(current(state)) }),
+    }
+}
+
+/// Explains what to do with a cluster whose log format is older than that of version 0.17.
+#[must_use]
+pub fn old_format_error(format: u16) -> String {
+    format!(
+        "the cluster uses log format {format}, which this version of temps does not run; {UPGRADE_REMEDY}"
+    )
+}
+
+/// Returns the names and versions of the nodes that cannot read `format`.
+fn nodes_before(state: &ClusterState, format: u16) -> Vec<String> {
+    let is_old = |node: &&Node| supported_by(&node.version) < format;
+    state.nodes.values().filter(is_old).map(|node| format!("{} ({})", node.name, node.version)).collect()
 }
 
 /// Returns the log format to which [`Command::Upgrade`] would switch, if the nodes allow a newer one.
 #[must_use]
 pub fn pending_upgrade(state: &ClusterState) -> Option<u16> {
     for_command(state, &Command::Upgrade).ok().filter(|format| *format > current(state))
-}
-
-/// Returns the newest log format that a Temps version supports. Only the released formats and this build's
-/// format are considered.
-fn release_format(program_version: &str) -> u16 {
-    let supported = supported_by(program_version);
-    let mut formats = RELEASED_FORMATS.iter().copied().chain([LOG_FORMAT]);
-    formats.rfind(|format| *format <= supported).unwrap_or(FIRST_FORMAT)
-}
-
-/// Returns a newer log format if the command works better in that format, and otherwise the cluster's format.
-/// The newer format is optional: it is used only if all nodes support it.
-fn preferred_format(state: &ClusterState, command: &Command) -> u16 {
-    let active_format = current(state);
-    // With an older log format, the drain would be refused.
-    if active_format < VOLUMES_FORMAT
-        && matches!(command, Command::DrainNode { node } if has_volumes(state, *node))
-    {
-        VOLUMES_FORMAT
-    } else if active_format < ISOLATION_FORMAT && needs_isolation_format(state, command) {
-        ISOLATION_FORMAT
-    } else if active_format < LIFECYCLE_FORMAT && prefers_lifecycle_format(state, command) {
-        LIFECYCLE_FORMAT
-    } else if let Command::Lifecycle(Lifecycle::Stop { project, environment }) = command
-        && state.environment(project, environment).is_some_and(|e| state.watched_deployment(e.id).is_some())
-    {
-        // With an older log format, the deployment that is being watched would count as a success.
-        FORMAT_0_18
-    } else {
-        active_format
-    }
-}
-
-fn has_volumes(state: &ClusterState, node: NodeId) -> bool {
-    state.environments.values().any(|environment| environment.volume_node == Some(node))
-}
-
-/// Whether a command is affected by the security fixes in log format [`ISOLATION_FORMAT`]. Such a command
-/// switches the cluster to a newer format if all nodes support that format. Closing the security holes
-/// matters more than being able to downgrade.
-fn needs_isolation_format(state: &ClusterState, command: &Command) -> bool {
-    let has_overlapping_host =
-        |project: &str, spec| shared_hosts::overlapping_hosts(state, project, spec).next().is_some();
-    if let Command::Deploy { project, environment, spec, .. } = command {
-        let existing = state.environment(project, environment);
-        let replaces_non_preview =
-            spec.preview.is_some() && existing.is_some_and(|existing| existing.preview.is_none());
-        replaces_non_preview || has_overlapping_host(project, spec)
-    } else if let Command::AddDomain { project, name, .. } = command {
-        !shared_hosts::HostClaims::new(state).affected_environments(project, name, "/").is_empty()
-    } else if let Command::Rollback { project, environment, .. } = command {
-        let existing = state.environment(project, environment);
-        existing.is_some_and(|e| {
-            state.releases.in_group(e.id).any(|release| has_overlapping_host(project, &release.spec))
-        })
-    } else if let Command::Redeploy { deployment, .. } = command {
-        let release = state.release(state.deployments.get(deployment).map(|d| d.to));
-        release.zip(state.project_of(*deployment)).is_some_and(|(release, project)| {
-            has_overlapping_host(project, &release.spec) || has_stale_build_secrets(state, release)
-        })
-    } else if let Command::Lifecycle(Lifecycle::Remove { project, environment: None }) = command {
-        state.project(project).is_some_and(|project| state.repositories.contains_key(&project.id))
-    } else {
-        false
-    }
-}
-
-/// Whether a command exists in all log formats but behaves better in [`LIFECYCLE_FORMAT`] and later.
-fn prefers_lifecycle_format(state: &ClusterState, command: &Command) -> bool {
-    let has_unique_label =
-        |project: &str, environment: &str| address::has_unique_label(state, project, environment);
-    match command {
-        Command::Deploy { project, environment, .. }
-        | Command::SetVariables { project, environment, .. }
-        | Command::AddDomain { project, environment, .. } => !has_unique_label(project, environment),
-        Command::SetSettings(change) => !has_unique_label(&change.project, &change.environment),
-        Command::Rollback { project, environment, .. } => {
-            let environment = state.environment(project, environment);
-            environment.is_some_and(|e| moved_domains::has_moved_domains(state, e))
-        }
-        _ => false,
-    }
 }
 
 #[cfg(test)]

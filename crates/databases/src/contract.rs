@@ -17,13 +17,11 @@ use temps_core::model::{
     WalArchiveStatus,
 };
 
-/// Specifies which kinds of report a database's container may send, which depends on the cluster's log
-/// format. Included in the instructions for every container.
+/// Lets the program in an image of version 0.16 or 0.17 send all of its reports. Included in the instructions for
+/// every container.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Capabilities {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub protocol: Option<u16>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protocol: u16,
     pub accepts_revision: bool,
 }
 

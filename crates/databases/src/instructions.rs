@@ -41,23 +41,19 @@ async fn await_instructions(container: Container, Path(known): Path<String>) -> 
     container.barrier().await?;
     let render = |view: DatabaseView<'_>, part| match part {
         DatabasePart::Copy(copy) if !view.database.is_postgres() => {
-            encode(view, valkey::for_copy(view, copy, container.instance))
+            encode(valkey::for_copy(view, copy, container.instance))
         }
-        DatabasePart::Backups if !view.database.is_postgres() => encode(view, valkey::for_backups(view)),
-        DatabasePart::Copy(copy) => encode(view, for_copy(view, copy, container.instance)),
-        DatabasePart::Pool(_) | DatabasePart::AlternatePool(_) => encode(view, for_pool(view)),
-        DatabasePart::Backups => encode(view, for_backups(view)),
+        DatabasePart::Backups if !view.database.is_postgres() => encode(valkey::for_backups(view)),
+        DatabasePart::Copy(copy) => encode(for_copy(view, copy, container.instance)),
+        DatabasePart::Pool(_) | DatabasePart::AlternatePool(_) => encode(for_pool(view)),
+        DatabasePart::Backups => encode(for_backups(view)),
     };
     container.wait(MAX_WAIT, |view, part| hex::encode(Sha256::digest(render(view, part))) != known).await;
     container.read(render)
 }
 
-fn encode(view: DatabaseView<'_>, part: impl Serialize) -> String {
-    let format = view.state.format();
-    let capabilities = Capabilities {
-        protocol: format.has_database_protocol().then_some(PROTOCOL),
-        accepts_revision: format.records_database_versions(),
-    };
+fn encode(part: impl Serialize) -> String {
+    let capabilities = Capabilities { protocol: PROTOCOL, accepts_revision: true };
     serde_json::to_string(&Instructions { capabilities, part }).expect("all keys are strings or numbers")
 }
 

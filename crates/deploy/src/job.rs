@@ -7,13 +7,11 @@ use temps_project::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput
 use temps_project::file::{self, FileError, ProjectFile};
 use temps_project::push::PreviewPolicy;
 use temps_project::{Directory, context, frameworks};
-use temps_wire::client::Client;
 use temps_wire::codec;
-use temps_wire::proto::{DeployRequest, GetDefaultsRequest};
+use temps_wire::proto::DeployRequest;
 
 use crate::exit::Failure;
 use crate::screen::escape;
-use crate::versions;
 
 pub use temps_project::file::PRODUCTION;
 
@@ -46,8 +44,6 @@ pub struct DeployJob {
     pub accepted: Vec<String>,
     /// Whether to bypass cached layers and local copies of images.
     pub rebuild: bool,
-    /// Whether the cluster can store the defaults against overload.
-    pub(crate) has_overload_defaults: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
     /// Warnings about the application's unmet requirements. They are stored for later display, because nobody
@@ -80,7 +76,6 @@ impl DeployJob {
             image: None,
             accepted: Vec::new(),
             rebuild: false,
-            has_overload_defaults: true,
             affinity_package: None,
             stored_warnings: Vec::new(),
             git_ignored: Default::default(),
@@ -105,22 +100,6 @@ impl DeployJob {
         Ok(self)
     }
 
-    /// Applies the defaults against overload, unless the cluster of `client` cannot store them yet.
-    pub async fn apply_defaults(&mut self, client: Option<&Client>) -> Result<(), Failure> {
-        if let Some(client) = client {
-            let request = GetDefaultsRequest {
-                project: self.project.clone(),
-                environment: self.environment.clone(),
-                preview: self.file.spec.preview.is_some(),
-            };
-            self.has_overload_defaults = versions::stores_overload_defaults(client, &request).await?;
-        }
-        if self.has_overload_defaults {
-            self.file.apply_overload_defaults();
-        }
-        Ok(())
-    }
-
     /// Decides whether the directory is built into an image or deployed as a bundle, and applies the detected settings.
     pub fn build_plan(&mut self, runtimes: AvailableRuntimes) -> Result<BuildPlan, Failure> {
         self.file.build.options.rebuild = self.rebuild;
@@ -141,7 +120,6 @@ impl DeployJob {
             // `[build] context`, it is in a subdirectory, and other applications there have their own files.
             let directories = if self.file.build.context.is_some() { "**/" } else { "" };
             detected.excludes.push(format!("{directories}{}", file::NAME));
-            detected.concurrency = detected.concurrency.filter(|_| self.has_overload_defaults);
             frameworks::apply_detected_settings(detected, &mut self.file);
         }
         if let Some(origin) = &mut self.file.spec.origin {

@@ -209,7 +209,6 @@ impl Deployer {
     }
 
     /// Prints the error, if any, and returns the exit code.
-    #[must_use]
     pub fn finish(mut self, result: Result<Code, Failure>) -> ExitCode {
         finish(&mut self.screen, result).into()
     }

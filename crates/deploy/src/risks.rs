@@ -22,8 +22,7 @@ pub async fn warn_about_risks(screen: &mut Screen, client: &Client, project: &st
             || c.is_problem() && !c.project.is_empty()
             || c.kind() == Some(ProblemKind::TokenExpiring)
     };
-    let of_old_node = status.environments.iter().filter(|_| !status.has_conditions).flat_map(|e| &e.risks);
-    for text in status.conditions.iter().filter(is_relevant).map(|c| &c.text).chain(of_old_node) {
+    for text in status.conditions.iter().filter(is_relevant).map(|c| &c.text) {
         screen.warn(&escape(text));
     }
 }

@@ -127,18 +127,17 @@ async fn prepare(
     job: &mut DeployJob,
 ) -> Result<PreparedSource, Failure> {
     let started_at = Instant::now();
+    job.file.apply_overload_defaults();
     let list_databases = async { Ok::<_, Failure>(databases::list(client).await.unwrap_or_default()) };
     let prepared = match &job.image {
         Some(reference) => {
             let source = image::resolve(screen, client, job, reference).await?;
-            let ((), databases) = tokio::try_join!(job.apply_defaults(Some(client)), list_databases)?;
-            PreparedSource { source, packed: None, databases }
+            PreparedSource { source, packed: None, databases: list_databases.await? }
         }
         None => {
             // Send these requests concurrently. If the cluster has lost its quorum, each request blocks while
             // it waits for a leader, and sequential requests would add up those delays.
-            let ((), runtimes, databases) =
-                tokio::try_join!(job.apply_defaults(Some(client)), runtimes::detect(client), list_databases)?;
+            let (runtimes, databases) = tokio::try_join!(runtimes::detect(client), list_databases)?;
             let build_plan = job.build_plan(runtimes)?;
             warnings::warn_before_build(screen, Some(client), job, &build_plan).await;
             let bundle = pack(screen, job, &build_plan).await?;
@@ -147,7 +146,7 @@ async fn prepare(
         }
     };
     warnings::warn_about_preview_priority(screen, &job.file.spec);
-    versions::require_for_release(screen, client, &prepared.source, &job.file.spec).await?;
+    versions::require_for_release(client, &prepared.source, &job.file.spec).await?;
     Ok(prepared)
 }
 

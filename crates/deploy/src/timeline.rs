@@ -32,7 +32,7 @@ pub fn format_location(event: &Event) -> String {
 /// Formats Unix milliseconds as `14:31:03`.
 pub fn time_of_day(wall_ms: u64, zone: &TimeZone) -> String {
     match timestamp(wall_ms) {
-        Some(time) => time.to_zoned(zone.clone()).strftime("%H:%M:%S").to_string(),
+        Some(time) => time.to_zoned_datetime(zone.clone()).strftime("%H:%M:%S").to_string(),
         None => "--:--:--".to_owned(),
     }
 }
@@ -40,7 +40,7 @@ pub fn time_of_day(wall_ms: u64, zone: &TimeZone) -> String {
 /// Formats Unix milliseconds as `2026-02-12 14:31:03`.
 pub fn format_date(wall_ms: u64, zone: &TimeZone) -> String {
     match timestamp(wall_ms) {
-        Some(time) => time.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
+        Some(time) => time.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
         None => "-".to_owned(),
     }
 }
@@ -57,7 +57,7 @@ pub fn timestamp(wall_ms: u64) -> Option<Timestamp> {
 
 fn event_tone(event: &Event) -> Option<Tone> {
     match event.kind()? {
-        EventType::AssetsArchived if event.has_warning() => Some(Tone::Warn),
+        EventType::AssetsArchived if event.warning() => Some(Tone::Warn),
         EventType::Crashed | EventType::Reverting => Some(Tone::Error),
         EventType::Unhealthy | EventType::WorkerErrors | EventType::DrainTimedOut | EventType::NodeLost => {
             Some(Tone::Warn)

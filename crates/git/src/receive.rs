@@ -200,7 +200,7 @@ impl Session<'_> {
         // yet contain the newly created project.
         let has_project =
             state.project(project).is_some() || refs.values().flatten().any(|r| r.deployment.is_some());
-        if refs.is_empty() || !has_project || !pushed_refs::is_recorded(&state) {
+        if refs.is_empty() || !has_project {
             return Ok(());
         }
         let kind = match stage {

@@ -119,8 +119,7 @@ impl PackageSaver {
             return Ok(());
         };
         let located_at = attempt.inputs.located_at;
-        if !state.format().records_saved_packages()
-            || destination.located_at != located_at
+        if destination.located_at != located_at
             || destination.images.package.as_ref() == Some(&attempt.outcome)
         {
             return Ok(());

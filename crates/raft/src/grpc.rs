@@ -35,25 +35,11 @@ impl Transport for GrpcTransport {
     async fn pipeline(&self, peer: Peer<'_>) -> Result<Pipeline, TransportError> {
         let (messages, outgoing) = Pipeline::channel();
         let outgoing = outgoing.map(|body| RaftMessage { kind: kind::APPEND.to_owned(), body });
-        match self.peers.consensus_client(peer.node, peer.address, false).raft_stream(outgoing).await {
-            Ok(responses) => {
-                let responses = responses
-                    .into_inner()
-                    .map(|response| response.map(|response| response.body).map_err(transport_error));
-                Ok(Pipeline { messages, responses: responses.boxed() })
-            }
-            // Version 0.1 has no streams, and gets one call per message.
-            Err(status) if status.code() == Code::Unimplemented => {
-                let (messages, outgoing) = Pipeline::channel();
-                let (transport, node, address) = (self.clone(), peer.node, peer.address.to_owned());
-                let responses = outgoing.then(move |body| {
-                    let (transport, address) = (transport.clone(), address.clone());
-                    async move { transport.raft(Peer { node, address: &address }, kind::APPEND, body).await }
-                });
-                Ok(Pipeline { messages, responses: responses.boxed() })
-            }
-            Err(status) => Err(transport_error(status)),
-        }
+        let mut client = self.peers.consensus_client(peer.node, peer.address, false);
+        let responses = client.raft_stream(outgoing).await.map_err(transport_error)?.into_inner();
+        let responses =
+            responses.map(|response| response.map(|response| response.body).map_err(transport_error));
+        Ok(Pipeline { messages, responses: responses.boxed() })
     }
 
     async fn propose(

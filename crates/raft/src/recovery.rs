@@ -74,6 +74,6 @@ pub fn force_new_cluster(
         last_log_id: Some(last_log_id),
         last_membership: StoredMembership::new(Some(last_log_id), membership),
     };
-    store::replace_contents(&disk, state.version, (&meta, &encode_state(state)), &Vote::new(term, node.0))
+    store::replace_contents(&disk, (&meta, &encode_state(state)), &Vote::new(term, node.0))
         .map_err(to_open_error)
 }

@@ -41,20 +41,11 @@ const ZSTD_LEVEL: i32 = 1;
 
 /// Encodes the cluster state as a snapshot.
 ///
-/// If the state uses features added after the first Temps release, the snapshot starts with a marker and the
-/// log format. An older version then refuses the snapshot instead of losing data.
-///
-/// The encoding consists mostly of field names, so it is compressed once all nodes support compression.
+/// The snapshot starts with a marker and the log format, so that an older version refuses it instead of losing
+/// data. The rest consists mostly of field names, so it is compressed.
 pub(crate) fn encode_state(state: &ClusterState) -> Vec<u8> {
-    let mut buf = Vec::new();
-    if state.version != 0 {
-        buf.push(VERSION_MARKER);
-        buf.extend_from_slice(&state.version.to_be_bytes());
-    }
-    if !state.format().compresses_snapshots() {
-        codec::encode_state(state, &mut buf);
-        return buf;
-    }
+    let mut buf = vec![VERSION_MARKER];
+    buf.extend_from_slice(&state.version.to_be_bytes());
     let mut encoder = zstd::Encoder::new(buf, ZSTD_LEVEL).expect("the compression level is valid");
     codec::encode_state(state, &mut encoder);
     encoder.finish().expect("writing to a Vec cannot fail")
@@ -93,25 +84,24 @@ pub(crate) fn decode_state(meta: &SnapshotMeta, data: &[u8]) -> io::Result<Clust
 mod tests {
     use openraft::alias::LeaderIdOf;
     use temps_core::model::ClusterState;
-    use temps_core::version;
+    use temps_wire::codec;
 
-    use super::{decode_state, encode_state};
+    use super::{VERSION_MARKER, decode_state, encode_state};
     use crate::types::{LogId, SnapshotMeta, TypeConfig};
 
     #[test]
-    fn snapshot_round_trips_in_every_log_format() {
+    fn reads_its_own_snapshots_and_those_of_old_versions() {
         let log_id = LogId::new(LeaderIdOf::<TypeConfig> { term: 1, node_id: 1 }, 7);
         let meta = SnapshotMeta { last_log_id: Some(log_id), ..SnapshotMeta::default() };
         let domain = "a.example ".repeat(1_000);
-        for version in [0, version::NETWORK_FORMAT, version::COMPACT_FORMAT] {
-            let state = ClusterState { index: 7, version, domain: domain.clone(), ..ClusterState::default() };
-            let encoded = encode_state(&state);
+        let state = ClusterState { index: 7, domain: domain.clone(), ..ClusterState::default() };
+        let compressed = encode_state(&state);
+        assert!(compressed.len() < domain.len() / 2);
+        let mut plain = Vec::new();
+        codec::encode_state(&state, &mut plain);
+        let marked = [[VERSION_MARKER, 0, 11].as_slice(), &plain].concat();
+        for encoded in [compressed, marked, plain] {
             assert_eq!(decode_state(&meta, &encoded).unwrap(), state);
-            assert_eq!(
-                encoded.len() < domain.len() / 2,
-                version == version::COMPACT_FORMAT,
-                "only the newest format is compressed"
-            );
             assert!(decode_state(&meta, &encoded[..encoded.len() - 1]).is_err());
         }
     }

@@ -194,7 +194,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 Some(state) => *state,
                 None => decode_state(&task_meta, &data.bytes)?,
             };
-            snapshots.encrypt_if_supported(state.version)?;
             snapshots.save(&task_meta, &data.bytes)?;
             applied_state.replace(state);
             Ok(())

@@ -73,12 +73,12 @@ impl Schedule {
     /// Formats a time in the schedule's zone, as `Sun 2027-03-28 03:00 CEST`.
     #[must_use]
     pub fn format(&self, time: u64) -> String {
-        let local_time = to_timestamp(time).unwrap_or_default().to_zoned(self.zone.clone());
+        let local_time = to_timestamp(time).unwrap_or_default().to_zoned_datetime(self.zone.clone());
         local_time.strftime("%a %Y-%m-%d %H:%M %Z").to_string()
     }
 
     fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
-        let local_time = time.to_zoned(self.zone.clone());
+        let local_time = time.to_zoned_datetime(self.zone.clone());
         if (0..24).all(|hour| self.cron.pattern.hour_match(hour).unwrap_or(false)) {
             return self.cron.find_next_occurrence(&local_time, false).ok().map(|next| next.timestamp());
         }

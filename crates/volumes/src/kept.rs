@@ -38,7 +38,6 @@ pub(crate) struct KeptVolumes {
 #[derive(PartialEq)]
 struct Inputs {
     records_revision: u64,
-    accepts_reports: bool,
     /// This node's kept volumes in the cluster state, each with whether its environment still exists.
     listed: Vec<(KeptVolume, bool)>,
     /// When the sizes were last measured. `None` if every kept volume already has a size.
@@ -70,7 +69,6 @@ impl Inputs {
         let listed = || container_data::kept_on(&state, node.ledger.node());
         Self {
             records_revision: engine.runtime.kept_records().revision(),
-            accepts_reports: crate::accepts_reports(&state),
             listed: listed().map(|kept| (kept.clone(), has_environment(&state, &kept.data))).collect(),
             measured_at: listed().any(|kept| lacks_size(&kept.data)).then_some(measured_at),
         }

@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 use temps_agent::images::ImageManager;
 use temps_agent::runtime::docker::DockerRuntime;
-use temps_core::model::ClusterState;
 use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 use temps_wire::peers::Peers;
@@ -57,11 +56,6 @@ pub struct VolumeEngine {
 
 /// The error is a message for users, in the form `problem: details`.
 type Result<T = ()> = std::result::Result<T, String>;
-
-/// Returns whether the cluster's log format supports [`temps_core::command::DataReport`].
-fn accepts_reports(state: &ClusterState) -> bool {
-    state.format().reports_unsaved_data()
-}
 
 fn engine_error(error: impl std::fmt::Display) -> String {
     format!("the container engine failed: {error}")

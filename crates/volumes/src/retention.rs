@@ -79,11 +79,6 @@ async fn delete_unneeded(stage: &Stage<'_>, restic: &Restic) -> Result {
     // Prune before expiring backups, as a check for damage. Pruning fails if any backup lacks data, which
     // prevents deleting an older intact backup while keeping a newer damaged one.
     restic.run(PROBLEM, &DELETE_UNUSED_PACKS).await?;
-    // Do not expire backups if the cluster's log format is too old for `VolumeCommand::Pruned`. Without that
-    // command, the cluster state would keep listing the deleted backups.
-    if !stage.state.format().prunes_without_backup() {
-        return Ok(());
-    }
     forget_expired(stage, restic).await?;
     let backups = restic.snapshots().await?.into_iter().filter(Listed::is_backup);
     let kept = backups.map(|listed| listed.snapshot).collect();

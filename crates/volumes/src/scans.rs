@@ -104,8 +104,7 @@ pub(crate) async fn report_layers(node: &VolumeNode, engine: &VolumeEngine) {
 /// Returns the running instances to scan. Excludes jobs, release commands and managed databases.
 fn running_instances<'a>(node: &VolumeNode, state: &'a ClusterState) -> BTreeMap<InstanceId, &'a Instance> {
     let is_scanned = |i: &&Instance| {
-        crate::accepts_reports(state)
-            && (ObservedState::Starting..ObservedState::Exited).contains(&i.observed)
+        (ObservedState::Starting..ObservedState::Exited).contains(&i.observed)
             && !i.is_one_off()
             && databases::owner(state, i.environment).is_none()
     };

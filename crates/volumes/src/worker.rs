@@ -140,12 +140,7 @@ impl VolumeNode {
         }
     }
 
-    /// Proposes `report` to the cluster. Does nothing if the cluster's log format is too old for such
-    /// reports.
     pub(crate) async fn report(&self, report: DataReport) -> Result<(), LedgerError> {
-        if !crate::accepts_reports(&self.ledger.state()) {
-            return Ok(());
-        }
         self.propose(VolumeCommand::Report { node: self.ledger.node(), report }).await
     }
 

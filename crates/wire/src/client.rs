@@ -5,10 +5,11 @@
 
 mod error;
 mod join;
+mod old_nodes;
 mod watch;
 
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -62,6 +63,8 @@ pub struct Client {
     retry_timeout: Duration,
     /// Callback for user-facing warnings about retries and stale responses.
     on_warning: fn(&str),
+    /// Whether the next request must first check the versions of the nodes.
+    needs_version_check: Arc<AtomicBool>,
 }
 
 struct Inner {
@@ -106,7 +109,12 @@ impl Client {
             preferred_endpoint_index: AtomicUsize::new(0),
             next_ca,
         };
-        Self { inner: Arc::new(inner), retry_timeout: RETRY_TIMEOUT, on_warning: |_| {} }
+        Self {
+            inner: Arc::new(inner),
+            retry_timeout: RETRY_TIMEOUT,
+            on_warning: |_| {},
+            needs_version_check: Arc::default(),
+        }
     }
 
     /// Sets a callback that receives a warning when a call is slow or a response may be stale.
@@ -219,7 +227,10 @@ impl Client {
         let mut most_informative_failure = None;
         let mut stale_response: Option<StaleResponse<T>> = None;
         for index in (start_index..start_index + endpoint_count).map(|index| index % endpoint_count) {
-            let attempt = send(self.api(index, key));
+            let attempt = async {
+                self.check_versions(index, key).await?;
+                send(self.api(index, key)).await
+            };
             let result = match &stale_response {
                 None => attempt.await,
                 Some(stale) => match tokio::time::timeout_at(stale.deadline, attempt).await {

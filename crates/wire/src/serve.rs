@@ -17,7 +17,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use temps_core::model::{ClusterState, NodeId};
-use temps_core::text::frozen::NODE_REMOVED;
 use temps_identity::error::TlsError;
 use temps_identity::resolver::SniCertificates;
 use temps_identity::tls::{Credentials, HTTP1, HTTP2};
@@ -94,7 +93,7 @@ pub fn identify_peer<T>(request: &Request<T>, state: &ClusterState) -> Result<Pe
             Err(Status::failed_precondition(format!("the cluster was recovered without node {node}")))
         }
         None => {
-            let status = Status::permission_denied(format!("node {node} {NODE_REMOVED} from the cluster"));
+            let status = Status::permission_denied(format!("node {node} was removed from the cluster"));
             Err(ErrorCode::NodeRemoved.attach(status))
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn last_admission(deployment: &Deployment) -> Result<SystemTime> {
     let event = deployment.events.iter().rfind(|event| event.kind == "admitted");
     let event = event
         .ok_or_else(|| TestError::new(format!("no instance was admitted:\n{}", deployment.timeline())))?;
-    Ok(event.time.parse::<Timestamp>()?.into())
+    Ok(event.time.parse::<Timestamp>()?.try_into()?)
 }
 
 /// The build of a deployment, according to the timestamps in its log.

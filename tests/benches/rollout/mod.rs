@@ -127,6 +127,6 @@ fn instance_span_seconds(deployment: &Deployment, (from, to): (&str, &str)) -> R
 }
 
 fn elapsed_seconds(from: &Event, to: &Event) -> Result<f64> {
-    let time = |event: &Event| event.time.parse::<Timestamp>().map(SystemTime::from);
+    let time = |event: &Event| event.time.parse::<Timestamp>().and_then(SystemTime::try_from);
     Ok(time(to)?.duration_since(time(from)?).unwrap_or_default().as_secs_f64())
 }

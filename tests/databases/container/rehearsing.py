@@ -12,7 +12,7 @@ NUMBERS = itertools.count(1)
 class Node:
     def __init__(self):
         self.rehearsals = Rehearsals(self)
-        self.instructions = {"name": "copy-1", "primary": "copy-1", "accepts_revision": True}
+        self.instructions = {"name": "copy-1", "primary": "copy-1"}
         self.last = {}
 
     def report(self, kind, content):

@@ -30,7 +30,6 @@ def instructions(*generations):
     ]
     issued = [login | {"password": primary.PASSWORD, "is_linked": True} for login in issued]
     return {
-        "protocol": 1,
         "resets_sessions": True,
         "passwords": {"app": primary.PASSWORD if 0 in generations else "internal"},
         "access": {"revision": 7, "pool_password": "pool", "logins": issued},

@@ -7,7 +7,6 @@ from pathlib import Path
 import primary
 from importing import PROGRAM, URL, ImportCase, clean_up, dump, finish, import_file, operate, send, source_admin, start
 from importing import HEADER, start_import, start_servers, value
-from temps_database.imports.client import END_OF_DUMP
 
 SHOP = r"""
     create table customers (id int generated always as identity primary key, name text unique, best_order int);
@@ -81,15 +80,8 @@ class Import(ImportCase):
         self.fails(operate("import-url", url="postgres://postgres@127.0.0.1/postgres"), "no password")
         self.fails(operate("import-url", url=URL.replace("@", "%zz@")), "malformed")
 
-    def test_the_client_of_0_15_imports_a_script(self):
-        script = Path("../awkward.sql").read_bytes()
-        self.assertIn(b"interrupted", subprocess.run([*PROGRAM, "import"], input=script, capture_output=True).stderr)
-        self.assert_unchanged()
-        secured = b"create table notes (); alter table notes enable row level security;\n" + END_OF_DUMP
-        refused = subprocess.run([*PROGRAM, "import"], input=secured, capture_output=True)
-        self.assertEqual((refused.returncode, b"--row-security" in refused.stderr), (1, True))
-        self.assert_unchanged()
-        subprocess.run([*PROGRAM, "import"], input=script + END_OF_DUMP, capture_output=True, check=True)
+    def test_an_awkward_script_is_imported(self):
+        self.succeeds(import_file(Path("../awkward.sql").read_bytes()))
         rows = value("""select string_agg(body, '|' order by id) from "odd;name" """)
         self.assertEqual(rows, "it's;\nGRANT ALL ON x TO y;\n\\! 100%s|';\\| $$; |COMMIT; ' größe|\\.|-1")
 

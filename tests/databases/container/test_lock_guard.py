@@ -12,7 +12,7 @@ import psycopg2
 from temps_database import leftovers, lock_guard
 from temps_database.node import Node
 
-PRIMARY = {"name": "copy-1", "primary": "copy-1", "accepts_revision": True}
+PRIMARY = {"name": "copy-1", "primary": "copy-1"}
 node, reports, threads, numbers = Node(), {}, ThreadPoolExecutor(8), itertools.count(1)
 
 

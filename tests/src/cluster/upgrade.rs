@@ -5,9 +5,19 @@ use std::path::Path;
 use nix::sys::signal::Signal;
 
 use super::deployment::json_str;
+use super::node::Node;
 use super::{Cluster, DEPLOY_TIMEOUT, START_TIMEOUT};
 use crate::error::{Context, Result, TestError};
 use crate::{check, check_eq, faults, parallel, wait};
+
+impl Node {
+    /// Sends `signal` to the server, and waits until it has exited.
+    pub fn stop_server(&mut self, signal: Signal) -> Result {
+        check!(self.is_up(), "the server exited unexpectedly: {}", self.log_tail(20));
+        faults::signal(self.server_pid().ok_or_else(|| TestError::new("the server has no PID"))?, signal)?;
+        wait::until("the server to exit", START_TIMEOUT, || !self.is_up())
+    }
+}
 
 impl Cluster {
     /// Selects the binary of the CLI and of new nodes.
@@ -20,10 +30,8 @@ impl Cluster {
     pub fn restart_with_binary(&mut self, index: usize, binary: &Path, signal: Signal) -> Result {
         let cli = self.cli_at(&[index]);
         let node = &mut self.nodes[index];
-        check!(node.is_up(), "the server exited unexpectedly: {}", node.log_tail(20));
         let old_edge = node.edge_pid();
-        faults::signal(node.server_pid().ok_or_else(|| TestError::new("the server has no PID"))?, signal)?;
-        wait::until("the server to exit", START_TIMEOUT, || !node.is_up())?;
+        node.stop_server(signal)?;
         node.use_binary(binary);
         node.restart()?;
         wait::until("the node to restart with the other binary", START_TIMEOUT, || {
@@ -32,6 +40,22 @@ impl Cluster {
         .context(node.log_tail(20))?;
         wait::until("the edge to be replaced", START_TIMEOUT, || node.edge_pid() != old_edge)?;
         wait::until("all nodes to be up", START_TIMEOUT, || self.up_node_count() == self.nodes.len())
+    }
+
+    /// Restarts the servers as the package does, in the order follower, leader, follower, and raises the log format.
+    /// Runs `check` after each step.
+    pub fn upgrade_in_turn(&mut self, binary: &Path, check: impl Fn() -> Result) -> Result {
+        let (leader, old_format) = (self.leader()?, self.log_format()?);
+        for node in [(leader + 1) % 3, leader, (leader + 2) % 3] {
+            self.restart_with_binary(node, binary, Signal::SIGTERM)?;
+            check()?;
+            self.await_equal_hashes()?;
+        }
+        self.use_binary(binary);
+        check_eq!(self.log_format()?, old_format, "the log format before the switch");
+        self.raise_log_format()?;
+        check!(self.log_format()? > old_format, "the log format was not raised");
+        check()
     }
 
     pub fn log_format(&self) -> Result<u64> {

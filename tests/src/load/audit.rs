@@ -168,5 +168,5 @@ fn is_failing(records: &[RequestRecord], now: Duration) -> bool {
 }
 
 fn parse_time(text: &str) -> Option<SystemTime> {
-    text.parse::<jiff::Timestamp>().ok().map(SystemTime::from)
+    text.parse::<jiff::Timestamp>().ok()?.try_into().ok()
 }

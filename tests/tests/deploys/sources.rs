@@ -66,11 +66,11 @@ fn sends_only_changes(backend: Backend) -> Result {
 #[test]
 #[ignore = "needs released programs"]
 fn sources_travel_between_versions_and_from_pushes() -> Result {
-    let (old, new) = (paths::released_binary((0, 15))?, paths::temps_binary()?);
+    let (old, new) = (paths::released_binary((0, 17))?, paths::temps_binary()?);
     let mut cluster = Cluster::start_with_binary(Backend::Processes, &old)?;
     cluster.restart_with_binary(0, &new, Signal::SIGTERM)?;
     for (version, client, node, is_delta) in
-        [("v1", &old, 0, false), ("v2", &new, 0, true), ("v3", &new, 1, false)]
+        [("v1", &old, 0, false), ("v2", &new, 0, true), ("v3", &new, 1, true)]
     {
         let directory = cluster.write_app(&App::quick(version)?)?;
         add_random_files(Path::new(&directory), 2)?;

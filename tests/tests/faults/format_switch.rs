@@ -14,13 +14,13 @@ use temps_tests::{check, check_eq, paths, wait};
 #[test]
 #[ignore = "needs released programs"]
 fn only_an_accepted_command_of_an_admin_switches_the_log_format() -> Result {
-    let (old_program, new_program) = (paths::released_binary((0, 15))?, paths::temps_binary()?);
+    let (old_program, new_program) = (paths::released_binary((0, 17))?, paths::temps_binary()?);
     let mut cluster = Cluster::start_n_with_binary(Backend::Processes, 1, &old_program)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     cluster.use_binary(&new_program);
     upgrade(&mut cluster)?;
 
-    let app = App::quick("v2")?.set("smoke_test.command", "true")?;
+    let app = App::quick("v2")?.set("routes.public", false)?;
     let token =
         cluster.cli().json(&["tokens", "create", "ci", "--role", "deployer", "--project", "hello"])?;
     let limited_cli = Cli { token: json_str(&token, "token"), ..cluster.cli() };
@@ -28,19 +28,19 @@ fn only_an_accepted_command_of_an_admin_switches_the_log_format() -> Result {
     check!(output.code == 6 && output.stderr.contains("temps cluster upgrade"), "{output:#?}");
 
     let repository = Repository::init(&cluster, "hello")?;
-    repository.commit(&app, "Add a smoke test")?;
+    repository.commit(&app, "Make it private")?;
     repository.assert_refused(&["push", "temps", "main:feature"], "temps cluster upgrade")?;
 
-    let invalid_app = App::quick("v3")?.set("derived_env.URL", "${NOT_SET}")?;
+    let invalid_app = App::quick("v3")?.set("routes.public", false)?.set("derived_env.URL", "${NOT_SET}")?;
     let output = cluster.cli().run(&["deploy", &cluster.write_app(&invalid_app)?, "-y"])?;
     check!(output.code == 6 && output.stderr.contains("NOT_SET"), "{output:#?}");
 
-    check_eq!(cluster.log_format()?, 20, "the log format");
+    check_eq!(cluster.log_format()?, 22, "the log format");
     cluster.restart_with_binary(0, &old_program, Signal::SIGTERM)?;
     upgrade(&mut cluster)?;
 
     cluster.deploy_ok(&app)?;
-    check!(cluster.log_format()? > 20, "the admin's deployment has not switched the log format");
+    check!(cluster.log_format()? > 22, "the admin's deployment has not switched the log format");
     let audit = cluster.cli().text(&["audit"])?;
     check_eq!(audit.matches("cluster upgrade").count(), 1, "{audit}");
     cluster.close()
@@ -52,6 +52,6 @@ fn upgrade(cluster: &mut Cluster) -> Result {
         cluster
             .cli()
             .json(&["cluster", "status"])
-            .is_ok_and(|status| status["known_version"].as_u64() > Some(20))
+            .is_ok_and(|status| status["known_version"].as_u64() > Some(22))
     })
 }

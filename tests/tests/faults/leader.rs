@@ -244,8 +244,8 @@ fn next_leader_enforces_deployment_deadline_timed() -> Result {
         let timeline_on = |node| cluster.cli_at(&[node]).text(&["deployments", "timeline", &number]);
         let first_timeline = timeline_on(0)?;
         check!(first_timeline.lines().count() > 4, "{first_timeline}");
-        for node in 1..cluster.nodes.len() {
-            check_eq!(timeline_on(node)?, first_timeline, "the timeline on {}", cluster.nodes[node].name);
+        for (index, node) in cluster.nodes.iter().enumerate().skip(1) {
+            check_eq!(timeline_on(index)?, first_timeline, "the timeline on {}", node.name);
         }
         cluster.deploy_ok(&App::quick("v3")?).map(drop)
     })

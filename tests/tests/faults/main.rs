@@ -9,6 +9,7 @@ mod linearizability;
 mod lost;
 mod machines;
 mod mixed_raft;
+mod old_clusters;
 mod own_faults;
 mod quorum;
 mod recover_command;

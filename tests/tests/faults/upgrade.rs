@@ -1,49 +1,23 @@
 //! Rolling upgrades of the Temps binary.
 
-use std::path::Path;
-
 use nix::sys::signal::Signal;
 use temps_tests::app::App;
 use temps_tests::app::gate::{Gate, Point};
 use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, node};
-use temps_tests::error::{Context, Result, TestError};
+use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::{check, check_eq, paths};
 
-#[test]
-#[ignore = "needs released programs"]
-fn rolling_upgrade_from_0_1_fails_no_request() -> Result {
-    upgrade_from(Backend::Processes, &paths::released_binary((0, 1))?)
-}
-
-#[test]
-#[ignore = "needs released programs"]
-fn rolling_upgrade_from_0_7_fails_no_request() -> Result {
-    upgrade_from(Backend::Processes, &paths::released_binary((0, 7))?)
-}
-
-/// Upgrades a cluster from each release since 0.15. The two earlier releases have their own tests.
-#[test]
-#[ignore = "needs released programs"]
-fn rolling_upgrade_fails_no_request() -> Result {
-    let mut result = Err(TestError::new("TEMPS_RELEASED does not list any binary since version 0.15"));
-    for binary in paths::released_binaries()? {
-        if paths::version_of(&binary)? >= (0, 15) {
-            upgrade_from(Backend::Processes, &binary).context(binary.display())?;
-            result = Ok(());
-        }
-    }
-    result
-}
-
-/// Upgrades three nodes to the current binary during a deployment, in the order follower, leader, follower.
+/// Upgrades three nodes from 0.17 to the current binary during a deployment, in the order follower, leader, follower.
 /// No request fails, no server exits, and all nodes report the same state, even with mixed versions. A
 /// downgraded node also keeps working. The cluster then switches to the new log format, deploys, and rolls back to
 /// a release from before the switch.
-fn upgrade_from(backend: Backend, old_binary: &Path) -> Result {
-    let new_binary = paths::temps_binary()?;
-    let mut cluster = Cluster::start_with_binary(backend, old_binary)?;
+#[test]
+#[ignore = "needs released programs"]
+fn rolling_upgrade_fails_no_request() -> Result {
+    let (old_binary, new_binary) = (&paths::released_binary((0, 17))?, paths::temps_binary()?);
+    let mut cluster = Cluster::start_with_binary(Backend::Processes, old_binary)?;
     cluster.deploy_ok(&App::quick("v1")?)?;
     let load = Load::start(cluster.edges(), RequestMix::all_kinds("hello.localhost"));
     let gate = Gate::start(&cluster)?;
@@ -94,8 +68,7 @@ fn upgrade_from(backend: Backend, old_binary: &Path) -> Result {
     cluster.use_binary(&new_binary);
     let old_format = cluster.log_format()?;
     cluster.raise_log_format()?;
-    let is_newer = paths::version_of(&new_binary)? > paths::version_of(old_binary)?;
-    check_eq!(cluster.log_format()? > old_format, is_newer, "whether log format {old_format} was raised");
+    check!(cluster.log_format()? > old_format, "log format {old_format} was not raised");
     cluster.deploy_ok(&App::quick("v4")?)?;
     cluster.cli().text(&["deployments", "rollback", "-p", "hello", "-y"])?;
     cluster.await_settled("hello", 3, "v3")?;

@@ -41,8 +41,7 @@ fn busy_token_pushes_out_no_audit_entry_of_others() -> Result {
     let report = cluster.cli().json(&["audit", "--verify"])?;
     check!(report["entries"] == 5_000 && report["forgotten"] == 100, "{report}");
     check!(report["older_entries"].as_u64() > Some(1_000), "{report}");
-    let old_clients = paths::released_binaries()?.into_iter().map(|binary| Cli { binary, ..cluster.cli() });
-    for cli in old_clients.chain([cluster.cli()]) {
+    for cli in [Cli { binary: paths::released_binary((0, 17))?, ..cluster.cli() }, cluster.cli()] {
         check_eq!(cli.json(&["audit", "--verify"])?["last_hash"], report["last_hash"], "{:?}", cli.binary);
         let listing = cli.json(&["audit", "--project", "bank"])?;
         check_eq!(listing["entries"][0]["operation"], "project create", "{listing}");

@@ -143,11 +143,10 @@ fn unsaved_data_of_0_15_of_commands_and_of_removed_projects_is_kept() -> Result 
     deploy(&cluster, &app)?;
     let write = "echo ada > /srv/state/accounts";
     run_in_instances(&cluster, write)?;
-    let (binary, old_format) = (paths::temps_binary()?, cluster.log_format()?);
+    let binary = paths::temps_binary()?;
     cluster.restart_with_binary(0, &binary, Signal::SIGTERM)?;
     cluster.use_binary(&binary);
     run(&cluster, &format!("restart -p {PROJECT} -y"))?;
-    check_eq!(cluster.log_format()?, old_format, "the log format before the switch");
     cluster.raise_log_format()?;
     let id = json_str(&await_kept(&cluster, 1)?[0], "id");
     await_status(&cluster, &format!("temps volumes adopt {id}"))?;

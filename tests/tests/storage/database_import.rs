@@ -43,11 +43,11 @@ fn database_that_follows_is_removed_only_after_its_import_is_abandoned() -> Resu
     cluster.close()
 }
 
-/// The old node refuses the current operation with a sentence, and the upgraded node with an error code.
+/// The program in the old image would replace existing tables, so the client checks for them.
 #[test]
 #[ignore = "needs Docker"]
-fn imports_into_a_database_of_0_15() -> Result {
-    let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, &paths::released_binary((0, 15))?)?;
+fn imports_into_a_database_of_0_17() -> Result {
+    let mut cluster = Cluster::start_n_with_binary(Backend::Docker, 1, &paths::released_binary((0, 17))?)?;
     databases::load_base_image(&cluster, 0, &databases::base_image_archive()?)?;
     run(&cluster, &format!("create {DATABASE}"))?;
     let import = |cluster: &Cluster| -> Result {

@@ -33,12 +33,11 @@ fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
     let mut cluster = start_old_cluster((0, 15))?;
     databases::create_with_shop(&cluster, "--copies 3 --pool")?;
     let (url, containers) = (run(&cluster, &format!("url {DATABASE}"))?, containers_of_copies(&cluster)?);
-    let (began, mut writer, old_cli) = (Instant::now(), Writer::start(&cluster), cluster.cli());
+    let (began, mut writer) = (Instant::now(), Writer::start(&cluster));
     let restore_point = RestorePoint::now(&cluster, &writer)?;
 
-    upgrade(&mut cluster, 20, &writer)?;
+    upgrade(&mut cluster, || writer.await_progress())?;
     await_settings(&cluster, "max_connections,reserved_connections,temp_file_limit", "200 0 -1")?;
-    old_cli.text(&["databases", "connect", DATABASE, "--", "-Xc", "select"])?;
     let (shown, advice) = (
         cluster.cli().text(&["databases", "show", DATABASE])?,
         format!("`temps databases update {DATABASE}`"),
@@ -46,6 +45,7 @@ fn postgres_of_0_15_gets_the_new_image_through_an_update() -> Result {
     check!(shown.contains(&advice), "{shown}");
     check_refusal(run(&cluster, &format!("update {DATABASE} --set jit=off")), &advice)?;
     check_refusal(run(&cluster, &format!("rotate {DATABASE}")), &advice)?;
+    check_refusal(run(&cluster, &format!("import {DATABASE} --status")), &advice)?;
     await_session_reset(&cluster)?;
     check_eq!(containers_of_copies(&cluster)?, containers, "the containers after the upgrade");
 

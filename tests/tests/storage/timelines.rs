@@ -8,7 +8,7 @@ use temps_tests::error::Result;
 use temps_tests::{check, check_eq, faults, wait};
 
 use crate::databases::freeze_replication;
-use crate::upgrade::{start_old_cluster, upgrade_with_check};
+use crate::upgrade::{start_old_cluster, upgrade};
 
 const LOST_TABLES: &str = "select count(*) from pg_tables where tablename = 'lost'";
 
@@ -35,7 +35,7 @@ fn postgres_of_0_16_with_a_reused_timeline_archives_after_an_update() -> Result 
     })?;
     check_eq!(timeline(&cluster)?, missed, "the timeline that Temps 0.16 has chosen");
     query(&cluster, DATABASE, "create table kept as select 7")?;
-    upgrade_with_check(&mut cluster, 21, || Ok(()))?;
+    upgrade(&mut cluster, || Ok(()))?;
     run(&cluster, &format!("update {DATABASE}"))?;
     await_ready(&cluster)?;
     for role in databases::faults::ROLES {

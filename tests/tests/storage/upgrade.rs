@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::time::Instant;
 
 use jiff::Timestamp;
-use nix::sys::signal::Signal;
 use temps_tests::app::App;
 use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
@@ -20,17 +19,23 @@ use temps_tests::{check, check_eq, parallel, paths};
 #[test]
 #[ignore = "needs Docker"]
 fn cluster_of_0_15_keeps_its_data_through_the_upgrade() -> Result {
-    check_upgrade_from((0, 15), 20)
+    check_upgrade_from((0, 15))
 }
 
 #[test]
 #[ignore = "needs Docker"]
 fn cluster_of_0_16_keeps_its_data_through_the_upgrade() -> Result {
-    check_upgrade_from((0, 16), 21)
+    check_upgrade_from((0, 16))
+}
+
+#[test]
+#[ignore = "needs Docker"]
+fn cluster_of_0_17_keeps_its_data_through_the_upgrade() -> Result {
+    check_upgrade_from((0, 17))
 }
 
 /// The old program makes every image and backup that the new one restores. No request fails at any time.
-fn check_upgrade_from(version: (u32, u32), log_format: u64) -> Result {
+fn check_upgrade_from(version: (u32, u32)) -> Result {
     let mut cluster = start_old_cluster(version)?;
     let first_deployment = deploy_two_releases(&cluster)?;
     let volume_backup = VolumeBackup::create(&cluster)?;
@@ -43,7 +48,7 @@ fn check_upgrade_from(version: (u32, u32), log_format: u64) -> Result {
         stateful::start_load(&cluster),
     ];
     let restore_point = RestorePoint::now(&cluster, &writer)?;
-    upgrade(&mut cluster, log_format, &writer)?;
+    upgrade(&mut cluster, || writer.await_progress())?;
     parallel::both(
         || restore_point.restore(&cluster),
         || {
@@ -147,28 +152,12 @@ fn deploy_two_releases(cluster: &Cluster) -> Result<Deployment> {
     Ok(first_deployment)
 }
 
-pub(crate) fn upgrade(cluster: &mut Cluster, old_format: u64, writer: &Writer) -> Result {
-    upgrade_with_check(cluster, old_format, || writer.await_progress())
-}
-
-/// Restarts the servers as the package does, in the order follower, leader, follower, and raises the log format.
-/// Runs `check` after each step.
-pub(crate) fn upgrade_with_check(
-    cluster: &mut Cluster,
-    old_format: u64,
-    check: impl Fn() -> Result,
-) -> Result {
-    let (binary, leader) = (paths::temps_binary()?, cluster.leader()?);
-    for node in [(leader + 1) % 3, leader, (leader + 2) % 3] {
-        cluster.restart_with_binary(node, &binary, Signal::SIGTERM)?;
-        check()?;
-        cluster.await_equal_hashes()?;
+/// Upgrades one node at a time, through version 0.17 if the cluster is older. Runs `check` after each step.
+pub(crate) fn upgrade(cluster: &mut Cluster, check: impl Fn() -> Result) -> Result {
+    if paths::version_of(&cluster.cli().binary)? < (0, 17) {
+        cluster.upgrade_in_turn(&paths::released_binary((0, 17))?, &check)?;
     }
-    cluster.use_binary(&binary);
-    check_eq!(cluster.log_format()?, old_format, "the log format before the switch");
-    cluster.raise_log_format()?;
-    check!(cluster.log_format()? > old_format, "the log format was not raised");
-    check()
+    cluster.upgrade_in_turn(&paths::temps_binary()?, check)
 }
 
 /// Removes the image from the engines first, so that the nodes must load what the old program stored.

@@ -129,17 +129,15 @@ fn volume_keys_of_0_15_are_rotated_and_recovered() -> Result {
     cluster.close()
 }
 
-/// Each version reads and stores repositories that the other has created. A rotation needs both nodes upgraded.
+/// Each version reads and stores repositories that the other has created.
 #[test]
 #[ignore = "needs Docker"]
 fn volume_keys_work_between_mixed_versions() -> Result {
-    let mut cluster = start_cluster(2, &paths::released_binary((0, 15))?)?;
+    let mut cluster = start_cluster(2, &paths::released_binary((0, 17))?)?;
     stateful::deploy(&cluster, &[])?;
     let data = Data::current(&cluster)?;
     data.add_uploads("first", 1_000_000)?;
     upgrade(&mut cluster, data.node)?;
-    let output = cluster.cli().run(&["volumes", "rotate-key", "-y"])?;
-    check!(output.code != 0 && output.stderr.contains("upgrade them first"), "{output:?}");
     let [new_node, old_node] = [data.node, 1 - data.node].map(|node| cluster.nodes[node].name.as_str());
     for task in [
         &["backup"][..],

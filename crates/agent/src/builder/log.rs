@@ -64,7 +64,6 @@ impl BuildLogs {
 
     /// Streams the last `tail` lines, then, depending on `until`, follows the log until the build finishes.
     /// The stream is empty if this node has no such log.
-    #[must_use]
     pub fn lines(
         &self,
         deployment: DeploymentId,

@@ -62,7 +62,6 @@ struct Limiter {
 /// Limits the build steps of the engine whose data is in `engine_dir`. Stops when stdin receives a byte or is
 /// closed. Prints `READY_LINE` at the start. Before it exits, prints a line of JSON that lists the limits
 /// that were reached or could not be set.
-#[must_use]
 pub fn run(engine_dir: &Path) -> ExitCode {
     let (stop_sender, stop) = mpsc::channel();
     thread::spawn(move || stop_sender.send(io::stdin().read(&mut [0]).is_ok()));

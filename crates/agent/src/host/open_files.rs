@@ -17,7 +17,6 @@ pub(crate) struct FileLimits {
 }
 
 /// Prints the limits as one line of JSON.
-#[must_use]
 pub fn print() -> ExitCode {
     let limit = getrlimit(Resource::Nofile);
     let limits =

@@ -73,12 +73,6 @@ pub async fn handle_requests(ledger: &dyn Ledger, data_dir: &Path) {
 /// Moves as many instances as possible to other nodes before the machine shuts down.
 pub async fn drain_for_shutdown(ledger: &dyn Ledger, data_dir: &Path) {
     let node = ledger.node();
-    // A shutdown must not upgrade the cluster's log format, which is irreversible.
-    if !ledger.state().format().has_reboots() {
-        return warn!(
-            "the system is shutting down without draining this node; run `temps cluster upgrade` to enable draining on shutdown"
-        );
-    }
     info!("the system is shutting down; draining this node");
     let drain_future = async {
         while ledger.time_without_quorum() < QUORUM_TIMEOUT {

@@ -123,8 +123,8 @@ fn parse_row(line: &str) -> Option<(SocketAddr, u64)> {
         8 => IpAddr::V4(Ipv4Addr::from(parse_hex_word(address)?)),
         32 => {
             let mut bytes = [0; 16];
-            for (i, part) in bytes.chunks_exact_mut(4).enumerate() {
-                part.copy_from_slice(&parse_hex_word(address.get(i * 8..i * 8 + 8)?)?);
+            for (i, part) in bytes.as_chunks_mut::<4>().0.iter_mut().enumerate() {
+                *part = parse_hex_word(address.get(i * 8..i * 8 + 8)?)?;
             }
             // Treat an IPv4-mapped address as IPv4.
             Ipv6Addr::from(bytes).to_canonical()

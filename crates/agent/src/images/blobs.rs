@@ -20,8 +20,6 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The blobs of an image that is being exported. Its methods do blocking I/O.
 pub(super) struct Blobs {
     pin: ChunkPin,
-    /// Whether every node can read layers whose headers are stored separately.
-    split_headers: bool,
     /// The digests of all the image's layers, from the bottom up.
     pub(super) layers: Vec<String>,
     entries: Mutex<BTreeMap<String, Entry>>,
@@ -29,12 +27,7 @@ pub(super) struct Blobs {
 
 impl Blobs {
     /// Starts with those of `layers` that are part of a stored image.
-    pub(super) fn new(
-        store: &Arc<Store>,
-        image_id: &str,
-        layers: &[String],
-        split_headers: bool,
-    ) -> io::Result<Self> {
+    pub(super) fn new(store: &Arc<Store>, image_id: &str, layers: &[String]) -> io::Result<Self> {
         let pin = ChunkPin::for_export(Arc::clone(store), image_id);
         let mut entries = BTreeMap::new();
         let mut missing_layers = layers.to_vec();
@@ -50,7 +43,7 @@ impl Blobs {
                 false
             });
         }
-        Ok(Self { pin, split_headers, layers: layers.to_vec(), entries: Mutex::new(entries) })
+        Ok(Self { pin, layers: layers.to_vec(), entries: Mutex::new(entries) })
     }
 
     /// Returns the uncompressed size of a blob, if it is present.
@@ -93,7 +86,7 @@ impl Blobs {
             Box::new(blob)
         };
         let mut reader = BufReader::with_capacity(PART_BYTES, HashingReader::new(content));
-        let entry = self.pin.write_file(&mut reader, self.split_headers)?;
+        let entry = self.pin.write_file(&mut reader)?;
         let digest = reader.into_inner().into_digest();
         self.entries.lock().insert(digest.clone(), Entry { name: blob_name(&digest), ..entry });
         Ok(digest)
@@ -114,7 +107,7 @@ impl Blobs {
                 entries.push(entry);
             }
         }
-        let index = self.pin.write_file(&mut archive::docker_manifest(config, &layers).as_slice(), false)?;
+        let index = self.pin.write_file(&mut archive::docker_manifest(config, &layers).as_slice())?;
         entries.push(Entry { name: archive::MANIFEST_FILE.to_owned(), ..index });
         self.pin.publish(&Manifest::new(format!("sha256:{config}"), entries))
     }

@@ -131,9 +131,7 @@ impl ImageManager {
         let store = Arc::clone(&self.store);
         let id = id.to_owned();
         let layers = layers.to_vec();
-        let split_headers =
-            self.ledger.as_ref().is_none_or(|ledger| ledger.state().format().splits_image_headers());
-        let task = tokio::task::spawn_blocking(move || Blobs::new(&store, &id, &layers, split_headers));
+        let task = tokio::task::spawn_blocking(move || Blobs::new(&store, &id, &layers));
         task.await.map_err(io::Error::other)?.map(Arc::new)
     }
 

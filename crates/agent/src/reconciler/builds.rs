@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use temps_core::backoff;
 use temps_core::command::Observation;
-use temps_core::model::{Artifact, ArtifactKind, DeploymentId};
-use temps_core::nodes::assignment::{Assignment, BuildTask};
-use temps_core::version::LogFormat;
+use temps_core::model::{Artifact, DeploymentId};
+use temps_core::nodes::assignment::BuildTask;
 use tokio::task::AbortHandle;
 
 use super::diff::Freshness;
@@ -144,34 +143,25 @@ impl Builds {
     }
 
     /// Returns the progress and the results of builds, to report to the cluster.
-    pub(super) fn results(&self, assignment: &Assignment) -> Vec<(DeploymentId, Observation)> {
-        let to_reported_image = |image: &Artifact| {
-            let mut image = image.clone();
-            if let ArtifactKind::Image { architecture, .. } = &mut image.kind {
-                architecture.take_if(|_| !assignment.reports_architecture);
-            }
-            image
-        };
+    pub(super) fn results(&self) -> Vec<(DeploymentId, Observation)> {
         let to_observation = |(deployment, state): (&DeploymentId, &BuildState)| match state {
-            BuildState::Built(image) => Some((
-                *deployment,
-                Observation::Built { deployment: *deployment, image: to_reported_image(image) },
-            )),
+            BuildState::Built(image) => {
+                Some((*deployment, Observation::Built { deployment: *deployment, image: image.clone() }))
+            }
             BuildState::Failed { reason, log_tail, out_of_memory } => Some((
                 *deployment,
                 Observation::BuildFailed {
                     deployment: *deployment,
                     reason: reason.clone(),
                     log_tail: log_tail.clone(),
-                    out_of_memory: *out_of_memory
-                        && LogFormat(assignment.log_format).reports_builds_out_of_memory(),
+                    out_of_memory: *out_of_memory,
                 },
             )),
             BuildState::Running(..) | BuildState::Backoff(..) => None,
         };
-        let unstored_images =
-            self.unstored_images.iter().filter(|_| LogFormat(assignment.log_format).starts_early());
-        let progress = unstored_images
+        let progress = self
+            .unstored_images
+            .iter()
             .map(|(id, image)| (*id, Observation::Storing { deployment: *id, image: image.clone() }));
         progress.chain(self.states.iter().filter_map(to_observation)).collect()
     }

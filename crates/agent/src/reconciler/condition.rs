@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use temps_core::model::{DEFAULT_ARCH, DISK_FULL, Memory, NodeFacts, NodeId, RuntimeKind};
 use temps_core::nodes::disk;
 use temps_core::routing::table::EdgeReport;
-use temps_core::version::LogFormat;
 
 use crate::store::DiskSpace;
 
@@ -34,10 +33,6 @@ pub(crate) struct NodeCondition {
     disk_size: Option<u64>,
     /// The current problem and the time it began.
     problem: Option<(String, Instant)>,
-    /// Whether to report the CPU architecture. Set only if all nodes support that field.
-    pub(crate) reports_arch: bool,
-    /// The cluster's log format version. Fields that require a newer version are not reported.
-    pub(crate) log_format: u16,
     memory: Option<Memory>,
     unreachable_peers: BTreeSet<NodeId>,
     public_ips: BTreeSet<IpAddr>,
@@ -60,8 +55,6 @@ impl NodeCondition {
             free_disk: None,
             disk_size: None,
             problem: None,
-            reports_arch: false,
-            log_format: 0,
             memory: None,
             unreachable_peers: BTreeSet::new(),
             public_ips: BTreeSet::new(),
@@ -124,22 +117,17 @@ impl NodeCondition {
             .is_some_and(|free_bytes| free_bytes <= min_free_bytes)
             .then(|| DISK_FULL.to_owned());
         let problem = problem.or(disk_problem);
-        let mut facts = NodeFacts {
+        let facts = NodeFacts {
             runtime: Some(self.runtime),
             labels: self.labels.clone(),
             free_disk: self.free_disk,
-            disk_size: self.disk_size.filter(|_| LogFormat(self.log_format).reports_disk_size()),
+            disk_size: self.disk_size,
             problem,
-            arch: Some(cpu_arch())
-                .filter(|name| self.reports_arch && *name != DEFAULT_ARCH)
-                .map(str::to_owned),
-            ..NodeFacts::default()
+            arch: Some(cpu_arch()).filter(|name| *name != DEFAULT_ARCH).map(str::to_owned),
+            memory: self.memory.or(recorded_facts.memory),
+            unreachable_peers: self.unreachable_peers.clone(),
+            public_ips: self.public_ips.clone(),
         };
-        if LogFormat(self.log_format).tracks_node_health() {
-            facts.memory = self.memory.or(recorded_facts.memory);
-            facts.unreachable_peers = self.unreachable_peers.clone();
-            facts.public_ips = self.public_ips.clone();
-        }
         // A change of the disk size alone triggers no report, because the size of some file systems changes
         // constantly.
         let is_unchanged = NodeFacts {
@@ -211,9 +199,7 @@ mod tests {
 
     #[test]
     fn reports_a_disk_with_less_than_a_tenth_free() {
-        let mut condition = condition_with_free_disk(3_968);
-        assert_eq!(condition.pending_update(&recorded_facts(4_032), Instant::now()), None);
-        condition.log_format = temps_core::version::FORMAT_0_16;
+        let condition = condition_with_free_disk(3_968);
         let facts = condition.pending_update(&recorded_facts(4_032), Instant::now());
         assert!(facts.as_ref().is_some_and(super::disk::is_low), "{facts:?}");
     }
@@ -261,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_memory_and_reachability_once_log_format_allows() {
+    fn reports_memory_and_reachability() {
         use temps_core::model::NodeId;
         use temps_core::routing::table::EdgeReport;
 
@@ -272,8 +258,6 @@ mod tests {
             &EdgeReport { index: 9, unreachable_peers: [n3].into(), ..EdgeReport::default() },
             &recorded_facts(4096),
         );
-        assert_eq!(condition.pending_update(&recorded_facts(4096), now), None);
-        condition.log_format = temps_core::version::MACHINES_FORMAT;
         let reported_facts = condition.pending_update(&recorded_facts(4096), now).expect("an update");
         assert!(
             reported_facts.unreachable_peers.contains(&n3)

@@ -9,7 +9,6 @@ use futures_util::{StreamExt, TryStreamExt};
 use temps_core::command::Observation;
 use temps_core::model::{DeploymentId, ERROR_LINE_WINDOW, ErrorLines, InstanceId, Millis};
 use temps_core::text::log_level::LogLevel;
-use temps_core::version::LogFormat;
 use tokio::task::AbortHandle;
 
 use super::outbox::{Fact, FactKey};
@@ -64,9 +63,7 @@ impl Reconciler {
     pub(super) fn count_error_lines(&mut self, now: Instant) {
         let state = self.ledger.state();
         let mut known = std::mem::take(&mut self.error_counts.0);
-        if !LogFormat(self.assignment.log_format).counts_error_lines()
-            || self.assignment.monitored_releases.is_empty()
-        {
+        if self.assignment.monitored_releases.is_empty() {
             return;
         }
         let workers = self

@@ -9,7 +9,6 @@ use temps_core::model::{
 };
 use temps_core::nodes::assignment::{Assignment, InstanceTask, PreviewStatus};
 use temps_core::routing::table::EdgeReport;
-use temps_core::version::LogFormat;
 
 use super::diff::Freshness;
 use super::outbox::{Fact, FactKey};
@@ -55,7 +54,7 @@ pub(crate) fn collect_facts(inputs: &ReportInputs<'_>) -> Vec<Fact> {
             add_drain_facts(task, local_instance, &mut facts);
             let hung_state_changed =
                 task.instance.desired == DesiredState::Run && task.instance.hung != local_instance.hung;
-            if hung_state_changed && LogFormat(inputs.assignment.log_format).tracks_node_health() {
+            if hung_state_changed {
                 facts.push(immediate_fact(
                     FactKey::Hung(*id),
                     Observation::Hung { instance: *id, hung: local_instance.hung },
@@ -94,7 +93,6 @@ pub(crate) fn collect_facts(inputs: &ReportInputs<'_>) -> Vec<Fact> {
         for (environment, releases) in &inputs.assignment.monitored_releases {
             let stats =
                 inputs.edge.traffic.get(environment).map(|m| m.filter_releases(releases)).unwrap_or_default();
-            let stats = stats.for_log_format(inputs.assignment.log_format);
             facts.push(Fact {
                 key: FactKey::Traffic(*environment),
                 observation: Observation::Traffic { environment: *environment, stats },
@@ -108,11 +106,7 @@ pub(crate) fn collect_facts(inputs: &ReportInputs<'_>) -> Vec<Fact> {
         facts.extend(previews.iter().filter_map(|(id, preview)| preview_usage_fact(inputs, *id, preview)));
     }
     for (deployment, baseline) in inputs.baselines {
-        let baseline = BaselineTraffic {
-            stats: baseline.stats.clone().for_log_format(inputs.assignment.log_format),
-            ..*baseline
-        };
-        let observation = Observation::Baseline { deployment: *deployment, baseline };
+        let observation = Observation::Baseline { deployment: *deployment, baseline: baseline.clone() };
         facts.push(immediate_fact(FactKey::Baseline(*deployment), observation));
     }
     facts
@@ -140,7 +134,7 @@ fn preview_usage_fact(
         return has_waiting_requests.then(|| make_fact(Duration::ZERO, Some(RESEND_INTERVAL)));
     }
     (requests > 0 || in_flight > 0)
-        .then(|| make_fact(USAGE_REPORT_INTERVAL, Some(USAGE_REPORT_INTERVAL).filter(|_| in_flight > 0)))
+        .then(|| make_fact(USAGE_REPORT_INTERVAL, (in_flight > 0).then_some(USAGE_REPORT_INTERVAL)))
 }
 
 pub(super) fn immediate_fact(key: FactKey, observation: Observation) -> Fact {

@@ -20,13 +20,13 @@ const COMPRESSION_LEVEL: i32 = 3;
 pub(crate) const BLOCK_BYTES: usize = 512;
 
 impl ChunkPin {
-    /// Stores and pins a file. With `split_headers`, a tar archive is split into two streams. The entry has no name yet.
-    pub(crate) fn write_file(&self, file: &mut impl BufRead, split_headers: bool) -> io::Result<Entry> {
+    /// Stores and pins a file. A tar archive is split into two streams. The entry has no name yet.
+    pub(crate) fn write_file(&self, file: &mut impl BufRead) -> io::Result<Entry> {
         let mut contents = ChunkWriter::new(self);
         let mut headers = ChunkWriter::new(self);
         let mut block = Vec::with_capacity(BLOCK_BYTES);
         read_block(file, &mut block)?;
-        if split_headers && is_tar_header(&block) {
+        if is_tar_header(&block) {
             while !block.is_empty() {
                 headers.write_all(&block)?;
                 copy(&mut file.take(content_bytes(&block)), &mut contents)?;

@@ -17,7 +17,6 @@ use temps_core::databases::{self, DatabaseView, PROGRAM};
 use temps_core::model::{
     Artifact, ClusterState, CopyId, DatabaseEngine, DatabaseLink, DatabasePart, Redacted, Role,
 };
-use temps_core::text::frozen::DATABASE_IMAGE_TOO_OLD;
 use temps_wire::codes::ErrorCode;
 use temps_wire::proto::{
     self, CreateDatabaseRequest, DatabaseChanged, DatabaseCopyRequest, DatabaseName, DatabaseOptions,
@@ -261,7 +260,7 @@ pub(super) fn operation_command(state: &ClusterState, start: &StartCommand) -> A
         && !view.database.primary().is_some_and(|copy| view.speaks_protocol(DatabasePart::Copy(copy)))
     {
         let status = Status::failed_precondition(format!(
-            "the image of {name} {DATABASE_IMAGE_TOO_OLD}; run `temps databases update {name}` once the cluster's upgrade is complete"
+            "the image of {name} is too old for this; run `temps databases update {name}`"
         ));
         return Err(ErrorCode::DatabaseOperationUnsupported.attach(status));
     }

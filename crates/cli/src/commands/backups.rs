@@ -130,7 +130,7 @@ fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Fa
     let created_at =
         i64::try_from(backup.created_at).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let created_at = created_at.map_or_else(String::new, |at| {
-        at.to_zoned(console.screen.options.zone.clone()).strftime("%F %T").to_string()
+        at.to_zoned_datetime(console.screen.options.zone.clone()).strftime("%F %T").to_string()
     });
     console.screen.print(&format!(
         "The backup is intact.\n\ntaken         {created_at}, by temps {version}\ndomain        {}\nmachines      {}\nprojects      {}\nenvironments  {}",

@@ -11,8 +11,6 @@ mod view;
 mod wait;
 
 use serde_json::json;
-use temps_core::model::DatabaseEngine;
-use temps_core::version::{DATABASES_FORMAT, FORMAT_0_16};
 use temps_project::Directory;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
@@ -25,8 +23,8 @@ use temps_wire::wording::databases as wording;
 use self::access::{describe_link, to_link};
 use self::args::{LinkArgs, WaitArgs, parse_time};
 use self::wait::{Goal, follow};
+use super::Console;
 use super::projects::declared;
-use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
@@ -34,7 +32,6 @@ use crate::settings::{ConfirmArgs, Target};
 pub(super) use args::DatabasesCommand;
 
 pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Result<Code, Failure> {
-    versions::require(console, DATABASES_FORMAT, "`temps databases`").await?;
     let client = console.client()?;
     match command {
         DatabasesCommand::List => {
@@ -48,14 +45,11 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
         }
         DatabasesCommand::Show { database } => activity::show(console, database).await,
         DatabasesCommand::Create { database, engine, cache, link, options, wait } => {
-            if cache || engine != DatabaseEngine::Postgres.name() {
-                versions::require(console, FORMAT_0_16, "Valkey").await?;
-            }
             let request = CreateDatabaseRequest {
                 engine,
                 cache,
                 database,
-                options: Some(options.resolve(console).await?),
+                options: Some(options.resolve()?),
                 ..CreateDatabaseRequest::default()
             };
             create(console, request, &link, wait).await
@@ -63,7 +57,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
         DatabasesCommand::Restore { database, to, new_name, link, options, wait } => {
             let request = CreateDatabaseRequest {
                 database: new_name,
-                options: Some(options.resolve(console).await?),
+                options: Some(options.resolve()?),
                 restore_from: database,
                 restore_to_ms: to.map(|text| parse_time(&text, &console.screen.options.zone)).transpose()?,
                 ..CreateDatabaseRequest::default()
@@ -71,7 +65,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             create(console, request, &link, wait).await
         }
         DatabasesCommand::Update { database, options, wait, consent } => {
-            let options = options.resolve(console).await?;
+            let options = options.resolve()?;
             update(console, database, options, wait, consent).await
         }
         DatabasesCommand::Link { database, link: mut args } => {
@@ -199,7 +193,6 @@ pub(super) async fn create_and_wait(
     console: &mut Console,
     request: &CreateDatabaseRequest,
 ) -> Result<(), Failure> {
-    versions::require(console, FORMAT_0_16, "creating a database with `temps init`").await?;
     let changed = console.client()?.send(request, Api::create_database).await?;
     let wait = WaitArgs { detach: false, timeout: std::time::Duration::from_secs(60 * 60) };
     wait::complete(console, &request.database, changed, Goal::Settled, wait).await.map(drop)

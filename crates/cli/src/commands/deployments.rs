@@ -17,14 +17,13 @@ use std::time::Duration;
 
 use serde_json::json;
 use temps_core::text;
-use temps_core::version::FORMAT_0_17;
 use temps_deploy::outcome::describe_override;
 use temps_wire::client::Api;
 use temps_wire::proto::{Deployment, ListDeploymentsRequest};
 use temps_wire::wording::{commit, releases, responses, timings};
 
 use super::project_argument::WithProject;
-use super::{Console, parse_deployment_number, parse_duration, versions};
+use super::{Console, parse_deployment_number, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::{ConfirmArgs, Filter};
@@ -140,17 +139,7 @@ pub enum DeploymentsCommand {
 pub(super) struct NoRollbackArgs {
     /// Do not roll back automatically if the release fails after it has gone live
     #[arg(long)]
-    no_rollback: bool,
-}
-
-impl NoRollbackArgs {
-    /// Returns whether `--no-rollback` was given. Fails if it was given and a node is too old to support it.
-    pub(super) async fn checked(self, console: &mut Console) -> Result<bool, Failure> {
-        if self.no_rollback {
-            versions::require(console, FORMAT_0_17, "--no-rollback").await?;
-        }
-        Ok(self.no_rollback)
-    }
+    pub(super) no_rollback: bool,
 }
 
 #[derive(Clone, Debug, clap::Args)]

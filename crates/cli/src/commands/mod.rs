@@ -18,7 +18,6 @@ mod target;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod versions;
 mod volumes;
 
 use std::cell::OnceCell;

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use temps_core::text;
-use temps_core::version::VOLUMES_FORMAT;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     EnvironmentVolumes, ListVolumesRequest, ListVolumesResponse, MoveVolumesRequest, RemoveVolumeRequest,
@@ -19,7 +18,7 @@ use temps_wire::proto::{
 use temps_wire::states::VolumeState;
 use temps_wire::wording::volumes as wording;
 
-use super::{Console, versions};
+use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Filter, Owner, Target};
@@ -100,7 +99,6 @@ fn parse_id(text: &str) -> Result<u64, String> {
 }
 
 pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Result<Code, Failure> {
-    versions::require(console, VOLUMES_FORMAT, "`temps volumes`").await?;
     let client = console.client()?;
     match command {
         VolumesCommand::List(filter) => {
@@ -171,7 +169,6 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
 
 /// Says how long a drain pauses the applications that have volumes on `node`.
 pub(super) async fn announce_moves(console: &mut Console, node: &str) {
-    // An older cluster has no such operation, and refuses the drain.
     let Ok(client) = console.client() else { return };
     for set in fetch(&client, "", "")
         .await
@@ -179,8 +176,7 @@ pub(super) async fn announce_moves(console: &mut Console, node: &str) {
         .iter()
         .filter(|set| set.node == node && !set.move_pause.is_empty())
     {
-        let size =
-            text::bytes(set.volumes.iter().filter(|v| !view::is_replaced(v)).filter_map(|v| v.bytes).sum());
+        let size = text::bytes(set.volumes.iter().filter(|v| !v.replaced).filter_map(|v| v.bytes).sum());
         console.screen.note(&format!(
             "{} moves with its volumes ({size}): {}.",
             view::subject(set),

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use jiff::Timestamp;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -31,18 +33,21 @@ pub(super) struct Throttled {
 impl AcmeClient {
     /// Trusts only `root_cert` (PEM) if it is given, and otherwise the system's roots.
     pub(super) fn new(root_cert: Option<&str>) -> Result<Self, String> {
-        let builder = HttpsConnectorBuilder::new();
+        let (builder, provider) = (HttpsConnectorBuilder::new(), Arc::new(default_provider()));
         let builder = match root_cert {
-            None => builder.try_with_platform_verifier().map_err(|error| error.to_string())?,
+            None => {
+                builder.with_provider_and_platform_verifier(provider).map_err(|error| error.to_string())?
+            }
             Some(pem) => {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
                 if roots.is_empty() {
                     return Err("the root certificate is invalid; set it again".to_owned());
                 }
-                builder.with_tls_config(
-                    ClientConfig::builder().with_root_certificates(roots).with_no_client_auth(),
-                )
+                let config =
+                    ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+                let config = config.map_err(|error| error.to_string())?;
+                builder.with_tls_config(config.with_root_certificates(roots).with_no_client_auth())
             }
         };
         let connector = builder.https_only().enable_http1().enable_http2().build();

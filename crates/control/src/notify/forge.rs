@@ -5,7 +5,6 @@ use std::sync::Arc;
 use temps_core::command::{Command, NotifyCommand};
 use temps_core::model::{ChannelId, ClusterState, EventId, Notification, Receiver};
 use temps_ledger::{Ledger, Proposal};
-use tracing::warn;
 
 use super::Notifier;
 use crate::forge::{ErrorKind, ForgeClient};
@@ -59,16 +58,11 @@ impl Report {
                 return Err(SendError { retry_after: Some(pause), ..SendError::new(error.reason) });
             }
         };
-        if gives_up && ledger.state().format().records_repository_problems() {
-            return self.record_refusal(ledger, error.reason).await;
+        if gives_up {
+            self.record_refusal(ledger, error.reason).await
+        } else {
+            Err(SendError::new(error.reason))
         }
-        if error.kind == ErrorKind::Unrecorded {
-            // Retries would repeat the status for a day.
-            warn!(project = notification.project, error = error.reason, "a report is incomplete");
-            return Ok(());
-        }
-        // Older log formats cannot record a refusal. It stays visible as a failure until it blocks a later one.
-        if gives_up && blocking_attempts.is_some() { Ok(()) } else { Err(SendError::new(error.reason)) }
     }
 
     /// Returns the number of failed attempts, if a later notification of the environment waits for this one.

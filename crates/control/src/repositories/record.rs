@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use temps_core::command::{Command, RepositoryCommand};
 use temps_core::model::Repository;
 use temps_core::pushed_refs::PULL_PREFIX;
-use temps_core::text::frozen::warned_environment;
 use tracing::info;
 
-use super::comments::SUBJECT_PREFIX;
 use super::listing::Listing;
 use super::poller::Poller;
 use crate::forge::ForgeClient;
@@ -18,28 +16,15 @@ impl Poller {
     pub(super) async fn record(&self, listing: &Listing) -> bool {
         let state = self.ledger.state();
         let Some(repository) = self.repository(&state) else { return false };
-        let problems = self.problems.clone().into_iter().take(Repository::MAX_PROBLEMS);
-        let mut failure = None;
-        if state.format().records_repository_problems() {
-            let (project, problems) = (self.project.clone(), problems.collect::<BTreeMap<_, _>>());
-            // The problems come first, because `connect` reads them as soon as the refs are listed.
-            if repository.problems != problems
-                && !self.propose(RepositoryCommand::SetProblems { project, problems }).await
-            {
-                return false;
-            }
-        } else {
-            // Older log formats have one short field for all errors, which marks the repository as unreadable.
-            let problems = problems
-                .filter(|(subject, _)| {
-                    !subject.starts_with(SUBJECT_PREFIX) && subject != Repository::STATUS_PROBLEM
-                })
-                .filter(|(subject, _)| warned_environment(subject).is_none());
-            let lines: Vec<_> = problems.map(|(subject, error)| format!("{subject}: {error}")).collect();
-            failure = (!lines.is_empty()).then(|| lines.join("; "));
+        let problems: BTreeMap<_, _> =
+            self.problems.clone().into_iter().take(Repository::MAX_PROBLEMS).collect();
+        // The problems come first, because `connect` reads them as soon as the refs are listed.
+        if repository.problems != problems
+            && !self.propose(RepositoryCommand::SetProblems { project: self.project.clone(), problems }).await
+        {
+            return false;
         }
-        let has_recovered = repository.failure.is_some() && failure.is_none();
-        if has_recovered || has_changed(repository, listing) {
+        if repository.failure.is_some() || has_changed(repository, listing) {
             let mut heads = listing.refs.commits.clone();
             heads.retain(|name, commit| {
                 repository.processed_commits.contains_key(name)
@@ -51,20 +36,12 @@ impl Poller {
                 initial_branch: listing.refs.default_ref.clone(),
                 pull_requests: listing.pulls.clone(),
             };
-            if !self.propose(change).await {
-                return false;
-            }
-        }
-        if let Some(failure) = failure {
-            self.record_failure(&failure).await;
+            return self.propose(change).await;
         }
         true
     }
 
     pub(super) async fn record_token_expiry(&self, forge: &ForgeClient) {
-        if !self.ledger.state().format().records_forge_token_expiry() {
-            return;
-        }
         let Some(expires_at) = forge.token_expiry().await else { return };
         if self.repository(&self.ledger.state()).is_some_and(|r| r.token_expires_at != Some(expires_at)) {
             self.propose(RepositoryCommand::SetTokenExpiry { project: self.project.clone(), expires_at })

@@ -25,7 +25,7 @@ pub(crate) use deployments::failures::{MAX_BACKOFF, delay_after};
 pub use projects::jobs::MAX_CLOCK_SKEW;
 pub(crate) use projects::pushed_refs::has_pending_config;
 pub use projects::secrets::check_registry_login;
-pub(crate) use projects::secrets::{has_stale_build_secrets, next_values, retires_inherited_secret};
+pub(crate) use projects::secrets::next_values;
 
 /// Maximum number of idempotency keys whose results are cached.
 pub const MAX_IDEMPOTENCY_KEYS: usize = 4_096;

@@ -97,7 +97,7 @@ fn of_settings(state: &ClusterState) -> Exposure {
         (is_from_older_format || saved_contents(state, name).is_some()).then_some(backup)
     });
     let advice = match state.backup_destinations.keys().next() {
-        Some(name) => awaited_cluster_backup(state, name),
+        Some(name) => awaited_cluster_backup(name),
         None => first_steps(state),
     };
     Exposure {
@@ -169,7 +169,7 @@ fn of_volumes(state: &ClusterState, set: &VolumeSet) -> Exposure {
     let advice = match rules.to {
         None => protection_advice(state),
         Some(name) if complete().any(|backup| backup.place == BackupPlace::Destination(name.clone())) => {
-            awaited_cluster_backup(state, &name)
+            awaited_cluster_backup(&name)
         }
         Some(_) if rules.enabled => {
             Advice::optional(format!("wait for the next backup, or run `temps volumes backup {flags}`"))
@@ -213,7 +213,7 @@ fn of_database(view: DatabaseView<'_>) -> Exposure {
     let recovered_to =
         || Some(view.unreplaced_repository()?.archive.until).max(database.origin.as_ref()?.target);
     let advice = match &database.settings.destination {
-        Some(destination) if archived_until.is_some() => awaited_cluster_backup(state, destination),
+        Some(destination) if archived_until.is_some() => awaited_cluster_backup(destination),
         Some(_) => Advice::optional(format!("wait for its first backup; see `temps databases show {name}`")),
         None => advice_for_backups_in_cluster(view),
     };
@@ -271,7 +271,7 @@ fn protection_advice(state: &ClusterState) -> Advice {
         None => Advice::needed("add a destination that is not write-only with `temps backups add`"),
         Some(_) if !state.format().protects_by_default() => Advice::needed("run `temps cluster upgrade`"),
         Some((name, destination)) if destination.last.is_none() && destination.failure.is_none() => {
-            awaited_cluster_backup(state, name)
+            awaited_cluster_backup(name)
         }
         Some((name, d)) if d.failure.is_none() && d.last.as_ref().is_some_and(|last| last.cannot_delete) => {
             if d.due_at <= state.clock {
@@ -283,12 +283,7 @@ fn protection_advice(state: &ClusterState) -> Advice {
     }
 }
 
-fn awaited_cluster_backup(state: &ClusterState, destination: &str) -> Advice {
-    if !state.format().records_backup_contents() {
-        return Advice::needed(
-            "run `temps cluster upgrade`, so that Temps records which keys its backups have",
-        );
-    }
+fn awaited_cluster_backup(destination: &str) -> Advice {
     Advice::optional(format!(
         "wait for the cluster's backup to {destination}, or run `temps backups run {destination}`"
     ))

@@ -146,15 +146,6 @@ pub enum DatabaseStep {
 }
 
 impl DatabaseRequest {
-    /// Returns the link between the database and an application that this request adds, if any.
-    pub(crate) fn link(&self) -> Option<&DatabaseLink> {
-        if let Self::Create(new) = self {
-            return new.link.as_ref().map(|new| &new.link);
-        }
-        let Self::Link(new) = self else { return None };
-        Some(&new.link)
-    }
-
     pub(crate) fn audit_name(&self) -> &'static str {
         match self {
             Self::Create(new) if new.origin.is_some() => "database restore",

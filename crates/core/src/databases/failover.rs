@@ -45,7 +45,7 @@ pub(crate) fn has_just_lost_copy(state: &ClusterState, environment: EnvironmentI
         let is_unrecorded = |id| database.lock_holder != Some(id) && view.has_dead_session(id);
         view.copy_ids().any(|id| is_unrecorded(id) || has_failed_within(MAX_FAILOVER_TIME, view, id, now))
     };
-    state.format().excuses_failovers() && databases.any(has_lost_copy)
+    databases.any(has_lost_copy)
 }
 
 fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {

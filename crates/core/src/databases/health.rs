@@ -218,7 +218,6 @@ impl DatabaseView<'_> {
             risks.push("has its backups on one machine of the cluster only. See `temps backups`".to_owned());
         }
         if let Some(destination) = &settings.destination
-            && self.state.format().records_backup_contents()
             && self.store.restorable_span().is_some()
             && !backups::opens_database(self.state, self.database)
         {

@@ -155,9 +155,7 @@ impl<'a> DatabaseView<'a> {
         }
         let newest = self.database.settings.engine.program_revision();
         let oldest = self.oldest_revision()?;
-        // Compare revisions only if the log format can record them. Older formats show every copy at revision
-        // 0.
-        (oldest < newest && self.state.format().records_database_versions()).then(|| {
+        (oldest < newest).then(|| {
             let lack = if oldest == 0 && self.database.is_strict {
                 "so it stops accepting writes or fails over when a server of Temps hangs"
             } else {

@@ -22,7 +22,6 @@ use crate::model::{
 use crate::rollout::{smoke_test, strategy};
 use crate::routing::acknowledged::{awaited_index, withdrawn_everywhere};
 use crate::routing::links;
-use crate::version::LogFormat;
 use crate::workload::Workload;
 use crate::{databases, previews, version};
 
@@ -61,8 +60,6 @@ pub struct Assignment {
     /// Deployments that still exist in the cluster state. The node may delete the build logs of all other
     /// deployments.
     pub known_deployments: Records<Deployment>,
-    /// Whether the node may report CPU architectures. True once all nodes support those fields.
-    pub reports_architecture: bool,
     /// The cluster's log format. The node's reports must not use features of a newer format.
     pub log_format: u16,
 }
@@ -260,7 +257,6 @@ impl AssignmentUpdater {
             facts: state.nodes.get(&node).map(|n| n.facts.clone()).unwrap_or_default(),
             previews,
             known_deployments: state.deployments.clone(),
-            reports_architecture: LogFormat::of_all_nodes(state).has_architectures(),
             log_format: version::current(state),
         };
     }

@@ -184,9 +184,7 @@ impl Obstacle {
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {
-            Obstacle::Volumes => {
-                "a drain moves them once all nodes run version 0.14 or later; a reboot does not"
-            }
+            Obstacle::Volumes => "a drain moves them; a reboot does not",
             Obstacle::DatabaseCopy => "it needs three copies, with the other two on nodes in service",
             Obstacle::NoOtherNode => "add another node first: `temps cluster token`",
             Obstacle::Runtime(_) => "add a node with that runtime",

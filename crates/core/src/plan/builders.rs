@@ -54,7 +54,7 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
                 .keys()
                 .any(|node| competing_builds(state, *node, deployment).any(|other| other.id < deployment.id))
     };
-    let is_in_queue = state.format().queues_builds() && needs_builder(state, deployment) && expects_node();
+    let is_in_queue = needs_builder(state, deployment) && expects_node();
     deployment.deadline.filter(|_| !is_in_queue)
 }
 
@@ -102,7 +102,7 @@ fn available_node(state: &ClusterState, deployment: &Deployment, now: Millis) ->
         Some(_) if now < end_of(CACHE_WAIT, deployment) => return None,
         Some(_) | None => {}
     }
-    let may_displace = now >= end_of(INTERRUPT_WAIT, deployment) && state.format().queues_builds();
+    let may_displace = now >= end_of(INTERRUPT_WAIT, deployment);
     let is_available = |node: &&Node| {
         competing_builds(state, node.id, deployment)
             .all(|other| may_displace && must_yield_to(state, other, deployment))

@@ -32,7 +32,6 @@ impl<'a> EarlyStart<'a> {
         if deployment.phase != Phase::Building
             || deployment.paused_by.is_some()
             || !environment.status.is_active()
-            || !state.format().starts_early()
         {
             return None;
         }

@@ -36,9 +36,7 @@ pub(super) fn reason(state: &ClusterState, instance: &Instance) -> Option<Reason
 /// which then keeps serving on its current node.
 fn reason_to_move(state: &ClusterState, instance: &Instance) -> Option<Reason> {
     let current_node = state.nodes.get(&instance.node)?;
-    let cannot_start = current_node.facts.problem.is_some()
-        && instance.observed == ObservedState::Pending
-        && state.format().tracks_node_health();
+    let cannot_start = current_node.facts.problem.is_some() && instance.observed == ObservedState::Pending;
     let (id, node) = (instance.id, instance.node);
     let reason = if current_node.draining {
         Reason::NodeDrained { instance: id, node }

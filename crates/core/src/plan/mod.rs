@@ -214,8 +214,7 @@ fn stop_finished_instances(state: &ClusterState, environment: &Environment, now:
             && instance.is_active()
             && instance.deployment.is_some_and(has_ended)
         {
-            let reason = state.format().has_verdicts().then_some(Reason::CommandAbandoned);
-            plan.actions.push(Action::Stop { instance: instance.id, reason });
+            plan.actions.push(Action::Stop { instance: instance.id, reason: Some(Reason::CommandAbandoned) });
         } else if reason.is_some() {
             plan.actions.push(Action::Stop { instance: instance.id, reason });
         }

@@ -71,7 +71,7 @@ fn movable_processes<'a>(
     release: &'a Release,
 ) -> impl Iterator<Item = &'a str> {
     let spec = &release.spec;
-    let can_move = state.format().rebalances() && spec.volumes.is_empty();
+    let can_move = spec.volumes.is_empty();
     let names = spec.processes.keys().map(String::as_str);
     names.filter(move |name| {
         can_move && state.desired_count(environment, spec, name) > 1 && !stops_before_starting(spec, name)

@@ -12,7 +12,7 @@ const MAX_REPORT_AGE: Millis = 3 * REPORT_TIMEOUT;
 
 /// Returns whether the deployment may end now. If not, asks the edges for their counts or waits for them.
 pub(super) fn collect(state: &ClusterState, deployment: &Deployment, now: Millis, plan: &mut Plan) -> bool {
-    if !state.format().has_final_reports() || !deployment.traffic.has_reports() {
+    if !deployment.traffic.has_reports() {
         return true;
     }
     let request = deployment.final_reports.filter(|request| now < request.at.saturating_add(MAX_REPORT_AGE));

@@ -30,7 +30,7 @@ pub(super) fn leave_deployment(
     cause: Cause,
 ) -> Vec<Action> {
     let revert = Action::Revert { deployment: deployment.id, cause: cause.clone() };
-    let Some(failed) = state.releases.get(&deployment.to).filter(|_| state.format().has_verdicts()) else {
+    let Some(failed) = state.releases.get(&deployment.to) else {
         return vec![revert];
     };
     // Record no verdict while the smoke test is pending, so that the release is abandoned. A release with a

@@ -37,10 +37,8 @@ pub(super) fn plan_end(
         return false;
     }
     let has_passed = !is_doubtful && !is_excused && visitor_failures(state, deployment, now).is_none()
-        || !is_watched(state, deployment)
-        || !state.format().has_verdicts();
-    if has_passed && state.format().has_verdicts() && state.verdict(deployment.to) == ReleaseVerdict::Unproven
-    {
+        || !is_watched(state, deployment);
+    if has_passed && state.verdict(deployment.to) == ReleaseVerdict::Unproven {
         plan.actions.push(judge(deployment.to, ReleaseVerdict::Good, None));
     }
     if !deployment.contracts_schema {
@@ -77,8 +75,7 @@ pub(super) fn end(state: &ClusterState, deployment: &Deployment, now: Millis) ->
 }
 
 fn visitor_failures(state: &ClusterState, deployment: &Deployment, now: Millis) -> Option<Finding> {
-    let rules =
-        rules(state, deployment).filter(|_| state.format().has_verdicts() && !deployment.is_promoted)?;
+    let rules = rules(state, deployment).filter(|_| !deployment.is_promoted)?;
     visitors::failures(deployment, rules, now)
 }
 

@@ -144,14 +144,7 @@ fn add_database(list: &mut List<'_>, view: DatabaseView<'_>) {
     }
     let image = state.environments.get(&database.image);
     if let Some(phrase) = view.outdated_program() {
-        let is_upgraded = state.format().has_database_protocol();
-        let when = if is_upgraded { "" } else { " once the cluster's upgrade is complete" };
-        list.add(
-            Kind::OldDatabaseProgram,
-            subject,
-            format!("{label} {phrase}. Run `{update}`{when}"),
-            &update,
-        );
+        list.add(Kind::OldDatabaseProgram, subject, format!("{label} {phrase}. Run `{update}`"), &update);
     } else if let Some(phrase) = image.and_then(|image| applications::describe_old_image(list, image)) {
         list.add(Kind::OldImage, subject, format!("{label} {phrase}"), update).step("To get them");
     }

@@ -16,9 +16,6 @@ const MAX_TEXT_CHARS: usize = 500;
 /// match.
 #[must_use]
 pub fn plan_records(state: &ClusterState, clocks: &Clocks) -> Option<Command> {
-    if !state.format().records_problems() {
-        return None;
-    }
     let problems = list(state, clocks, Freshness::Current, &|_| true);
     let mut by_key: BTreeMap<_, _> = state.problems.iter().map(|(key, _)| (key.clone(), None)).collect();
     by_key.extend(problems.iter().map(|problem| (key(problem), Some(problem))));

@@ -81,10 +81,9 @@ impl Deploy {
         };
         spec.routes.public = (spec.routes.is_private() || self.is_private_by_default()).then_some(false);
         // Leave out what is only recorded, so that it does not need a newer log format.
-        let format = state.format();
-        if !format.checks_releases() {
+        if !state.format().checks_releases() {
             spec.origin = None;
-            spec.commit = spec.commit.filter(|_| format.records_commits()).map(Commit::without_order);
+            spec.commit = spec.commit.map(Commit::without_order);
         }
         Ok(Command::Deploy {
             project,
@@ -92,7 +91,7 @@ impl Deploy {
             source,
             spec,
             supersede: self.supersede,
-            upload_time: self.upload_time.filter(|_| format.records_timings()),
+            upload_time: self.upload_time,
             no_rollback: self.no_rollback,
             basis,
         })

@@ -24,7 +24,5 @@ pub fn release_to_keep(state: &ClusterState, id: DeploymentId) -> Option<Release
 /// Whether to suggest promoting the deployment, which accepts its release and prevents an automatic rollback.
 #[must_use]
 pub fn can_keep(state: &ClusterState, deployment: &Deployment) -> bool {
-    !deployment.is_promoted
-        && state.format().promotes_watched_releases()
-        && release_to_keep(state, deployment.id).is_some()
+    !deployment.is_promoted && release_to_keep(state, deployment.id).is_some()
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::routes::{AddedDomains, claimed_routes};
-use crate::model::{ClusterState, Environment, Release};
+use crate::model::{ClusterState, Release};
 
 /// Returns the domains of a release that another environment now serves.
 pub(crate) fn names(state: &ClusterState, release: &Release) -> BTreeSet<String> {
@@ -18,10 +18,4 @@ pub(crate) fn names(state: &ClusterState, release: &Release) -> BTreeSet<String>
         other_environments.flat_map(|other| claimed_routes(state, other, &added_domains)).collect();
     let is_taken = |name: &&String| taken_routes.contains(&((*name).clone(), routes.path_prefix.clone()));
     routes.domains.iter().chain(&routes.options.redirect_from).filter(is_taken).cloned().collect()
-}
-
-/// Whether any release of the environment has a domain that another environment now serves.
-pub(crate) fn has_moved_domains(state: &ClusterState, environment: &Environment) -> bool {
-    let mut releases = state.releases.in_group(environment.id);
-    releases.any(|release| !names(state, release).is_empty())
 }

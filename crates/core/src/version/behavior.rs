@@ -1,18 +1,14 @@
 //! Names each behavior that depends on the log format. Code outside `version` calls these predicates, and
 //! never compares format numbers.
 
-use super::{current, supported_by, supported_by_all};
+use super::{current, supported_by};
 use crate::model::ClusterState;
 
 /// A log format. Each predicate is true for the format that introduced its behavior, and for all later ones.
 ///
-/// There are three formats to choose from, which can differ during an upgrade or a replay of old entries.
-/// Use:
-///
-/// - the log entry's format (`self.format` in `apply`) to decide the effect of that entry;
-/// - the [cluster's format](ClusterState::format) to propose commands, and to derive values from the state;
-/// - the format that [all nodes support](Self::of_all_nodes) if a feature only requires that every node runs
-///   a recent enough version of Temps.
+/// Use the log entry's format (`self.format` in `apply`) to decide the effect of that entry, and the
+/// [cluster's format](ClusterState::format) elsewhere. Code that `apply` cannot reach runs only in formats that
+/// [`Self::can_run`], so it needs no predicate of an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogFormat(pub u16);
 
@@ -29,12 +25,6 @@ impl LogFormat {
     #[must_use]
     pub fn of_program(version: &str) -> Self {
         Self(supported_by(version))
-    }
-
-    /// Returns the newest format that all nodes support, even if the cluster does not use it yet.
-    #[must_use]
-    pub fn of_all_nodes(state: &ClusterState) -> Self {
-        Self(supported_by_all(state))
     }
 }
 
@@ -272,6 +262,8 @@ questions! {
     }
 
     FORMAT_0_17 {
+        /// This version runs clusters in the format. It only replays the entries of earlier ones.
+        can_run,
         /// A deployment to a new environment reuses the image of an unchanged source.
         reuses_images,
         /// Credentials expire by wall-clock time as well as by the cluster clock, which stops while there is

@@ -52,9 +52,7 @@ pub(crate) fn can_switch_to(state: &ClusterState, actor: &str, format: u16) -> b
     super::supported_by_all(state) >= format && may_switch(state, parse_actor(actor).0)
 }
 
-/// Whether the actor may switch the log format. Cluster-wide admins may, and so may the planner and the
-/// nodes. A node must be able to switch because some reports need a newer format, such as that of an
-/// architecture other than x86-64.
+/// Whether the actor may switch the log format. Cluster-wide admins may, and so may the planner and the nodes.
 fn may_switch(state: &ClusterState, actor: &str) -> bool {
     match state.grant_of(actor) {
         Some(grant) => grant.global_role() == Some(Role::Admin),

@@ -14,7 +14,7 @@ use std::path::Path;
 use source::Declarations;
 use temps_core::command::LOG_FORMAT;
 use temps_core::model::{EventType, Setting, Topic};
-use temps_core::version::{DATABASES_FORMAT, RELEASED_FORMATS};
+use temps_core::version::RELEASED_FORMATS;
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/schema/log.snap");
 
@@ -41,9 +41,8 @@ fn log_schema_keeps_released_formats() {
     }
 
     for setting in Setting::ALL {
-        let format = setting.log_format().max(DATABASES_FORMAT);
-        let line = format!("{format} entry.command/set_settings.unset/{} ", setting.key());
-        assert!(updated.contains(&line), "the row of {} has the wrong log format", setting.key());
+        let line = format!("\n{LOG_FORMAT} entry.command/set_settings.unset/{} ", setting.key());
+        assert!(!updated.contains(&line), "version/new_features.rs must know {}", setting.key());
     }
     let topics =
         actual.iter().filter_map(|line| path_of(line).strip_prefix("entry.command/add_channel.topics/"));

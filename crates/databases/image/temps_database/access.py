@@ -101,9 +101,8 @@ class Access:
                 self._next_grants = time.monotonic() + GRANT_SECONDS
                 grant_reading()
         finally:
-            if "protocol" in instructions:
-                missing_role = next((login["role"] for login in missing if login["is_linked"]), None)
-                self.report = {"logins": access["revision"], "missing_role": missing_role}
+            missing_role = next((login["role"] for login in missing if login["is_linked"]), None)
+            self.report = {"logins": access["revision"], "missing_role": missing_role}
         if leftovers:
             raise leftovers[0]
 

@@ -205,11 +205,7 @@ class PostgresPasswords(TypedDict):
 
 
 class Instructions(TypedDict):
-    # The version of the reporting protocol. Absent until every node runs Temps 0.16 or later. A node that runs 0.15 also omits some
-    # other keys of the instructions, so read those keys with `get`.
-    protocol: NotRequired[int]
-    # Whether this program may include its own revision number in reports. Absent until every node runs Temps 0.17 or later.
-    accepts_revision: NotRequired[bool]
+    """The base of the instructions for every kind of container."""
 
 
 class BackupInstructions(Instructions):

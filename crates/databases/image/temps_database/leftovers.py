@@ -67,7 +67,7 @@ class IndexCheck:
 
     def step(self, instructions: PostgresCopy) -> None:
         guards = instructions.get("guards")
-        if not (is_primary(instructions) and instructions.get("accepts_revision")):
+        if not is_primary(instructions):
             self.description, self._next_scan = None, 0.0
         elif guards != self._guards or time.monotonic() >= self._next_scan:
             self.description = ". It also ".join(describe_invalid_indexes()) or None

@@ -105,7 +105,7 @@ class LockGuard:
                 for guard in guards:
                     if guard not in running:
                         self._report_end(session, guard, running)
-                    elif guard["awaits_report"] and self._must_wait(session, guard, instructions):
+                    elif guard["awaits_report"] and self._must_wait(session, guard):
                         wanted = None
                     elif guard["awaits_report"]:
                         _send(MigrationReport(id=guard["id"], outcome="guarded", summary="", details=[]))
@@ -113,13 +113,13 @@ class LockGuard:
                     drop_login(session, name)
         self._reconciled = wanted
 
-    def _must_wait(self, session: cursor, guard: Guard, instructions: PostgresCopy) -> bool:
+    def _must_wait(self, session: cursor, guard: Guard) -> bool:
         """Whether the release command must wait for long-running transactions to end.
 
         Considers only transactions that were already older than `max_blocking` when the wait began. If newer ones counted too, the
         wait might never end on a busy database.
         """
-        if not (guard["max_blocking"] and _writing_roles(guard) and instructions.get("accepts_revision")):
+        if not (guard["max_blocking"] and _writing_roles(guard)):
             return False
         began, reported = self._waits.get(guard["id"], (time.monotonic(), []))
         old = find_old_transactions(session, guard["max_blocking"] / 1000 + time.monotonic() - began)

@@ -158,8 +158,7 @@ class Member:
     def step(self, instructions: PostgresCopy) -> None:
         report, switch = self._report, instructions["checkpoint"]
         report["disk"] = disk_space()
-        if "protocol" in instructions:
-            report["shortages"] = self._shortages.current()
+        report["shortages"] = self._shortages.current()
         positions = {} if instructions.get("is_healthy") else read_positions()
         report["failure"] = self._stall_detector.check(instructions, positions, time.monotonic())
         report.pop("invalid_indexes", None)

@@ -137,10 +137,8 @@ class Node(Generic[T]):
 
     def report(self, kind: str, content: Mapping[str, object]) -> None:
         """Each report is a log entry, so an unchanged one is not sent again."""
-        if kind == "part" and "protocol" in self.instructions:
-            program: PartReport = {"protocol": PROTOCOL}
-            if self.instructions.get("accepts_revision"):
-                program["revision"] = int(REVISION_FILE.read_text())
+        if kind == "part":
+            program: PartReport = {"protocol": PROTOCOL, "revision": int(REVISION_FILE.read_text())}
             content = {**content, **program}
         body = json.dumps(content)
         if self._reported.get(kind) != body and call("PUT", f"/reports/{kind}", body) == b"true":

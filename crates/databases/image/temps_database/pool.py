@@ -82,8 +82,7 @@ def main() -> None:
 
     def configure(instructions: PoolInstructions) -> None:
         pool.configure(instructions)
-        if "protocol" in instructions:
-            report({"logins": instructions["access"]["revision"]})
+        report({"logins": instructions["access"]["revision"]})
 
     node.repeat("cannot pause the pool", pause_on_request, 0.5)
     node.repeat("cannot configure the pool", configure, 1)

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import socket
-import sys
 from functools import partial
 
 from .node import SOCKET
@@ -43,17 +42,3 @@ def forward_port(address: tuple[str, int], socket_path: str) -> None:
             background(partial(forward, listener.accept()[0]))
 
     background(accept)
-
-
-def connect_standard_streams() -> None:
-    """Relays stdin and stdout to PostgreSQL. Only nodes that run Temps 0.15 use this; newer nodes connect to the container's port.
-
-    Connects over TCP, so that PostgreSQL asks for a password. Over the Unix socket, the client could log in as the superuser.
-    """
-    server = socket.create_connection(("127.0.0.1", 5432))
-    server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    background(lambda: _pump(sys.stdin.fileno(), server))
-    with contextlib.suppress(ConnectionResetError), open(sys.stdout.fileno(), "wb") as output:
-        while chunk := server.recv(BUFFER_BYTES):
-            output.write(chunk)
-            output.flush()

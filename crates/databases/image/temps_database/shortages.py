@@ -66,8 +66,8 @@ class Shortages:
         else:
             self._began_at.pop(name, None)
 
-    def report_oom_kills(self, instructions: PostgresCopy) -> None:
-        if "protocol" in instructions and (kills := cgroup.oom_kills()) > self._reported_kills:
+    def report_oom_kills(self, _: PostgresCopy) -> None:
+        if (kills := cgroup.oom_kills()) > self._reported_kills:
             call("PUT", "/reports/out-of-memory")
             log("the kernel has killed a process of this container for lack of memory")
             self._reported_kills = kills

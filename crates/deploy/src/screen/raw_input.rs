@@ -35,7 +35,7 @@ pub(super) fn read(input: impl BufRead, mut echo: impl Write, until: Until) -> R
             CTRL_D if line.is_empty() => return Ok(text),
             CTRL_D => text.append(&mut line),
             b'\n' if previous == b'\r' => {}
-            b'\r' | b'\n' => text.extend(line.drain(..).chain([b'\n'])),
+            b'\r' | b'\n' => text.extend(line.drain(..).chain(*b"\n")),
             BACKSPACE | DELETE | CTRL_W | CTRL_U => {
                 let kept = kept_len(&line, byte);
                 for _ in String::from_utf8_lossy(&line.split_off(kept)).chars() {

@@ -43,8 +43,7 @@ pub struct FollowOptions<'a> {
     pub until_live: bool,
     /// Whether to stream the build log. `false` if the build has already finished.
     pub show_build_log: bool,
-    /// The site whose URLs are printed once the release is live. If `None`, the cluster is asked for it, which
-    /// older servers cannot answer.
+    /// The site whose URLs are printed once the release is live. If `None`, the cluster is asked for it.
     pub site: Option<Site<'a>>,
 }
 
@@ -125,7 +124,7 @@ async fn stream_events(
                     if let Some(detail) = live_detail.filter(|_| options.until_live) {
                         return Ok(detail);
                     }
-                    if event.is_queued() {
+                    if event.queued() {
                         let wait_reason = get_deployment(client, number)
                             .await
                             .ok()

@@ -15,8 +15,7 @@ pub(crate) const ENVIRONMENT_HEADER: HeaderName = HeaderName::from_static("temps
 /// Name of the target process, for connections to an internal host name.
 pub(crate) const PROCESS_HEADER: HeaderName = HeaderName::from_static("temps-process");
 pub(crate) const RELEASE_HEADER: HeaderName = HeaderName::from_static("temps-release");
-/// Marks the value of [`RELEASE_HEADER`] as a list of releases. Edges up to 0.7.0 reject such a request instead of
-/// picking an arbitrary release.
+/// Marks the value of [`RELEASE_HEADER`] as a list of releases.
 pub(crate) const RELEASE_LIST_PREFIX: &str = "one-of=";
 pub(crate) const CLIENT_HOST: HeaderName = HeaderName::from_static("temps-host");
 pub(crate) const NO_LOCAL_INSTANCE: HeaderName = HeaderName::from_static("temps-not-here");
@@ -28,8 +27,7 @@ pub(crate) const ANSWERED_BY: HeaderName = HeaderName::from_static("temps-answer
 pub(crate) const FAILED_ONCE: &str = "once";
 /// Value of the [`FAILED_HEADER`] and [`FAILURE_CAUSE`] headers: the instance was being stopped.
 pub(crate) const INSTANCE_STOPPED: &str = "cut";
-/// Gives the cause of a [`FAILED_ONCE`] failure. It is a separate header so that older edges still understand
-/// [`FAILED_HEADER`].
+/// Gives the cause of a [`FAILED_ONCE`] failure.
 pub(crate) const FAILURE_CAUSE: HeaderName = HeaderName::from_static("temps-cause");
 
 /// Connection-level features that a client requested.

@@ -44,10 +44,6 @@ pub(crate) struct Handoff<S> {
     pub(crate) is_first_request: bool,
 }
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every value is a request, and boxing would add an allocation to each"
-)]
 enum ConnectionEvent {
     Request(RequestHead),
     Unsupported,

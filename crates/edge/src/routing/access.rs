@@ -8,7 +8,6 @@ mod rules;
 
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use temps_core::model::{EnvironmentId, ReleaseId};
-use temps_core::routing::host;
 use temps_core::routing::table::{self, internal_host};
 
 pub(crate) use self::rules::{Denial, LOGIN_COOKIE_PREFIX, Requester, Rules};
@@ -189,7 +188,7 @@ pub(crate) fn authorize(
 /// Access information that a peer edge sends with a forwarded request.
 #[derive(Debug)]
 pub(crate) struct ForwardedAccess {
-    /// See [`PASSED_RULES`]. Edges up to 0.7.0 never send this header.
+    /// See [`PASSED_RULES`].
     pub(crate) passed_rules: Option<HeaderValue>,
     /// The releases to which the sender limits the request.
     pub(crate) releases: Option<Vec<ReleaseId>>,
@@ -209,20 +208,10 @@ impl ForwardedAccess {
         let Some(route) = routes.last() else { return Permit::All };
         let passes_rules =
             |rules: &Rules| self.has_passed(rules) || rules.check(&self.requester, headers).is_ok();
-        let is_internal = || self.is_internal(table, environment, headers);
         let allowed_releases = match &route.access {
             Access::Open | Access::Internal => None,
-            Access::Shared(rules) => {
-                // Older edges strip a preview's password after checking it, so this edge cannot verify the
-                // password.
-                let is_unverifiable = || {
-                    self.passed_rules.is_none()
-                        && rules.is_preview
-                        && rules.allows_address(&self.requester, headers)
-                };
-                (!passes_rules(rules) && !is_unverifiable() && !is_internal()).then(Vec::new)
-            }
-            Access::PerRelease(_) if is_internal() => None,
+            Access::Shared(rules) => (!passes_rules(rules) && !self.is_internal()).then(Vec::new),
+            Access::PerRelease(_) if self.is_internal() => None,
             Access::PerRelease(guards) => Some(
                 guards.iter().filter(|guard| passes_rules(&guard.rules)).map(|guard| guard.release).collect(),
             ),
@@ -251,9 +240,7 @@ impl ForwardedAccess {
         headers: &mut HeaderMap,
     ) -> Vec<ReleaseId> {
         match table.routes(environment).last() {
-            Some(route)
-                if headers.contains_key(AUTHORIZATION) && !self.is_internal(table, environment, headers) =>
-            {
+            Some(route) if headers.contains_key(AUTHORIZATION) && !self.is_internal() => {
                 route.access.withhold_password(&self.requester, headers)
             }
             Some(_) | None => Vec::new(),
@@ -266,14 +253,8 @@ impl ForwardedAccess {
         fingerprints.any(|fingerprint| fingerprint == rules.fingerprint.as_bytes())
     }
 
-    /// Returns whether the request comes from a container. Older edges do not mark such requests; in that
-    /// case, a request is internal if its host does not belong to the environment.
-    fn is_internal(&self, table: &CompiledTable, environment: EnvironmentId, headers: &HeaderMap) -> bool {
-        if let Some(header) = &self.passed_rules {
-            return *header == INTERNAL_REQUEST;
-        }
-        let host = headers.get(http::header::HOST).and_then(|host| host::normalise(host.to_str().ok()?).ok());
-        table.routes(environment).iter().any(|route| matches!(route.access, Access::Internal))
-            && host.is_some_and(|host| !table.hosts.belongs_to(&host, environment))
+    /// Returns whether the request comes from a container.
+    fn is_internal(&self) -> bool {
+        self.passed_rules.as_ref().is_some_and(|header| *header == INTERNAL_REQUEST)
     }
 }

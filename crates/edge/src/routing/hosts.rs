@@ -66,11 +66,6 @@ impl HostIndex {
         self.exact.get(host).or_else(wildcard_mounts)
     }
 
-    /// Returns whether `environment` serves any path of `host`.
-    pub(super) fn belongs_to(&self, host: &str, environment: EnvironmentId) -> bool {
-        self.mounts(host).is_some_and(|mounts| mounts.iter().any(|mount| mount.environment == environment))
-    }
-
     fn add_route(&mut self, route: &Route, route_index: usize) {
         let environment = route.environment;
         let prefix = route.path_prefix.trim_end_matches('/');

@@ -66,9 +66,9 @@ fn parse_preface(bytes: &[u8]) -> Option<Preface> {
         return Some(Preface::Other);
     }
     let settings = rest.get(..length)?;
-    let limit_setting = settings.chunks_exact(6).rfind(|setting| setting[..2] == MAX_CONCURRENT_STREAMS_ID);
-    let max_streams =
-        limit_setting.map(|setting| u32::from_be_bytes([setting[2], setting[3], setting[4], setting[5]]));
+    let limit_setting =
+        settings.as_chunks::<6>().0.iter().rfind(|setting| setting[..2] == MAX_CONCURRENT_STREAMS_ID);
+    let max_streams = limit_setting.map(|[_, _, value @ ..]| u32::from_be_bytes(*value));
     Some(Preface::Http2(max_streams.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX))))
 }
 

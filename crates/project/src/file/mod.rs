@@ -97,8 +97,8 @@ pub struct ProjectFile {
 }
 
 impl ProjectFile {
-    /// Applies the defaults against overload. They are a step of their own, because a log format before 21 cannot
-    /// store them.
+    /// Applies the defaults against overload. They are a step of their own, because `Spec::default()` is part of
+    /// the log format.
     pub fn apply_overload_defaults(&mut self) {
         self.spec.deploy.overlap_drains |= !self.sets_overlap_drains;
         for process in self.spec.processes.values_mut().filter(|process| process.http) {

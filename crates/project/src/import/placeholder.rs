@@ -34,7 +34,7 @@ pub(super) fn parts(text: &str) -> impl Iterator<Item = Part<'_>> {
             (None, Some((text, name))) => (text, Some(Part::Secret(name))),
             (None, None) => (piece, None),
         };
-        [Some(Part::Text(text)).filter(|_| !text.is_empty()), variable]
+        [(!text.is_empty()).then_some(Part::Text(text)), variable]
     });
     pieces.flatten()
 }

@@ -10,8 +10,6 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use tempfile::TempDir;
-use temps_core::model::{Artifact, Source};
-use temps_core::version::{FORMAT_0_16, newest_feature};
 
 use super::{NeedsInput, Remedy, find, waiting};
 use crate::build_plan::{self, AvailableRuntimes, ProjectInput};
@@ -56,10 +54,9 @@ impl Example {
             "{}",
             file.text
         );
-        // Before `--provision`, the file must need no secrets in the cluster, and no version newer than 0.15.
+        // Before `--provision`, the file must need no secrets in the cluster.
         let plain = file::parse(&file.text, "production").unwrap();
-        let feature = newest_feature(&Source::Bundle { bundle: Artifact::bundle("", 0) }, &plain.spec);
-        assert!(feature.format < FORMAT_0_16 && plain.build.options.secrets.is_empty(), "{}", file.text);
+        assert!(plain.build.options.secrets.is_empty(), "{}", file.text);
 
         let steps = file.needs.iter().flat_map(|need| &need.remedies);
         let steps = steps.filter(|step| !matches!(step, Remedy::Setting(_)));

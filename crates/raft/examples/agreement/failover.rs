@@ -30,8 +30,7 @@ pub(crate) async fn measure(group: &[Member], clients: usize) -> Result<String> 
     for client in 0..clients {
         let followers = followers.clone();
         load_tasks.spawn(async move {
-            for n in 0.. {
-                let node = &followers[(client + n) % followers.len()];
+            for node in followers.iter().cycle().skip(client) {
                 let mut write_count = 0;
                 while let Ok(Ok(())) =
                     tokio::time::timeout(WRITE_TIMEOUT, node.write(client, write_count)).await

@@ -29,8 +29,7 @@ impl RaftLedger {
         })?;
         let command: Command =
             codec::decode(&command).map_err(|error| MessageError::Malformed(error.to_string()))?;
-        // A command that is valid for only one leader term must not be forwarded, but older versions still
-        // forward such commands.
+        // A command that is valid for only one leader term must not be forwarded.
         if command.is_bound_to_term() {
             return Err(MessageError::Malformed(
                 "the leader changed after this command was proposed".to_owned(),

@@ -213,7 +213,7 @@ impl Inner {
             version,
             clock: self.now(),
             wall_time: wall_clock(),
-            key: Some(key.to_owned()).filter(|_| !command.is_idempotent()),
+            key: (!command.is_idempotent()).then(|| key.to_owned()),
             actor: actor.to_owned(),
             command,
         };

@@ -10,25 +10,15 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use temps_core::model::{Node, NodeId};
-use temps_core::text::frozen;
 use temps_identity::CertSubject;
 use tokio::time::timeout;
 
 use super::Inner;
 use crate::message::{self, Envelope, MessageError, kind};
-use crate::transport::{Peer, TransportError};
+use crate::transport::Peer;
 
 /// Timeout for asking a peer for another node's key.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-
-enum KeyLookupResult {
-    /// The key fingerprint that the peer has stored for the node.
-    Key(String),
-    /// The peer does not know the node, or did not respond.
-    Unknown,
-    /// The peer's version does not support key lookups.
-    Unsupported,
-}
 
 impl Inner {
     /// Responds with the key fingerprint that the cluster state records for the requested node.
@@ -52,38 +42,24 @@ impl Inner {
         let other_nodes = state.nodes.values().filter(|node| node.id != self.node);
         let mut replies: FuturesUnordered<_> =
             other_nodes.map(|node| self.lookup_key(node, subject.node)).collect();
-        let mut unknown_count = 0;
-        let mut unsupported_count = 0;
         while let Some(reply) = replies.next().await {
-            match reply {
-                KeyLookupResult::Key(key) if key == subject.key => {
-                    self.confirmed_peers.lock().insert(subject.clone());
-                    return true;
-                }
-                KeyLookupResult::Key(_) => return false,
-                KeyLookupResult::Unknown => unknown_count += 1,
-                KeyLookupResult::Unsupported => unsupported_count += 1,
+            let Some(key) = reply else { continue };
+            let is_confirmed = key == subject.key;
+            if is_confirmed {
+                self.confirmed_peers.lock().insert(subject.clone());
             }
+            return is_confirmed;
         }
-        tracing::debug!(node = %self.node, unknown = %subject.node, unknown_count, unsupported_count, "received a request from an unknown node");
-        // During a rolling upgrade, older versions identify nodes by certificate only.
-        unsupported_count > 0
+        tracing::debug!(node = %self.node, unknown = %subject.node, "received a request from an unknown node");
+        false
     }
 
-    async fn lookup_key(&self, member: &Node, subject: NodeId) -> KeyLookupResult {
+    /// Returns the key fingerprint that `member` has stored for a node, if it knows the node and responds.
+    async fn lookup_key(&self, member: &Node, subject: NodeId) -> Option<String> {
         let envelope = Envelope::new(member.id.0, None, subject.0);
         let peer = Peer { node: member.id, address: &member.control_addr };
-        match timeout(LOOKUP_TIMEOUT, self.transport.raft(peer, kind::KEY_LOOKUP, envelope.encode())).await {
-            Ok(Ok(response)) => match message::decode::<Option<String>>(&response) {
-                Ok(Some(key)) => KeyLookupResult::Key(key),
-                Ok(None) | Err(_) => KeyLookupResult::Unknown,
-            },
-            Ok(Err(TransportError::Refused(reason) | TransportError::Unreachable(reason)))
-                if reason.contains(frozen::UNKNOWN_RAFT_MESSAGE) =>
-            {
-                KeyLookupResult::Unsupported
-            }
-            Ok(Err(_)) | Err(_) => KeyLookupResult::Unknown,
-        }
+        let response =
+            timeout(LOOKUP_TIMEOUT, self.transport.raft(peer, kind::KEY_LOOKUP, envelope.encode()));
+        message::decode(&response.await.ok()?.ok()?).ok()?
     }
 }

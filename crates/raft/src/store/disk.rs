@@ -7,7 +7,6 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rocksdb::{
     BottommostLevelCompaction, ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType,
@@ -163,7 +162,6 @@ fn open_read_only(path: &Path, key: &StoreKey, synced_sequence: u64) -> io::Resu
 pub(crate) struct Records {
     db: DB,
     key: StoreKey,
-    is_encrypting: AtomicBool,
 }
 
 impl Records {
@@ -174,26 +172,10 @@ impl Records {
     }
 
     fn new(db: DB, key: &StoreKey) -> Self {
-        Self { db, key: key.clone(), is_encrypting: AtomicBool::new(false) }
+        Self { db, key: key.clone() }
     }
 
-    /// Returns whether new records are encrypted.
-    pub(crate) fn is_encrypting(&self) -> bool {
-        self.is_encrypting.load(Ordering::Relaxed)
-    }
-
-    /// Encrypts all records written from now on.
-    pub(crate) fn enable_encryption(&self) {
-        self.is_encrypting.store(true, Ordering::Relaxed);
-    }
-
-    /// Returns whether the record under `key` is encrypted.
-    pub(crate) fn is_encrypted(&self, family: &'static str, key: &[u8]) -> io::Result<bool> {
-        let raw_record = self.db.get_cf(self.family(family), key).map_err(io::Error::other)?;
-        Ok(raw_record.is_some_and(|raw_record| record::is_encrypted(&raw_record)))
-    }
-
-    /// Encrypts existing plaintext records and removes the files that held the plaintext. There must be no
+    /// Encrypts the plaintext records of version 0.1, and removes the files that held them. There must be no
     /// concurrent writers.
     pub(crate) fn encrypt_existing(&self) -> io::Result<()> {
         let mut found_plaintext = false;
@@ -223,7 +205,7 @@ impl Records {
     }
 
     fn encode_record(&self, family: &str, key: &[u8], bytes: &[u8]) -> Vec<u8> {
-        record::encode(family, key, bytes, self.is_encrypting().then_some(&self.key))
+        record::encode(family, key, bytes, &self.key)
     }
 
     fn decode_record<'a>(

@@ -10,7 +10,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 use temps_wire::codec;
@@ -19,7 +19,7 @@ use super::disk::Disk;
 use super::record::{LOG, META};
 use super::sync::{Syncer, Waiter};
 use super::tail_cache::TailCache;
-use super::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, corruption_error, encrypt_if_supported};
+use super::{COMMITTED_KEY, PURGED_KEY, VOTE_KEY, corruption_error};
 use crate::types::{LogEntry, LogId, TypeConfig, Vote};
 
 /// Maximum total size of the log entries in one message to a follower. An entry that exceeds this size is
@@ -159,9 +159,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = WriteBatch::default();
         let mut appended_entries = Vec::new();
         for entry in entries {
-            if let EntryPayload::Normal(shared_entry) = &entry.payload {
-                encrypt_if_supported(&self.inner.disk, shared_entry.0.version)?;
-            }
             let bytes = codec::encode(&entry);
             self.inner.disk.put_bytes(&mut batch, LOG, &entry.log_id.index.to_be_bytes(), &bytes);
             appended_entries.push((entry, bytes.len()));

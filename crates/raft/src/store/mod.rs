@@ -19,7 +19,6 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use rocksdb::WriteBatch;
 use temps_core::command::LOG_FORMAT;
-use temps_core::version::LogFormat;
 
 use crate::types::{LogId, SnapshotMeta, Vote};
 use disk::{Disk, Records};
@@ -54,10 +53,7 @@ pub(crate) struct StoreOwner {
 pub(crate) fn open(path: &Path, node: u64, key: &StoreKey) -> io::Result<(Arc<Database>, StoreOwner)> {
     let (disk, owner) = Disk::open(path, key, verify_records)?;
     let owner = owner.map_or_else(|| create_owner(&disk, node), Ok)?;
-    if disk.is_encrypted(META, OWNER_KEY)? {
-        disk.enable_encryption();
-        disk.encrypt_existing()?;
-    }
+    disk.encrypt_existing()?;
     Ok((Arc::new(disk), owner))
 }
 
@@ -78,19 +74,6 @@ fn create_owner(disk: &Disk, node: u64) -> io::Result<StoreOwner> {
     disk.put(&mut batch, META, OWNER_KEY, &owner);
     disk.write_durable(batch)?;
     Ok(owner)
-}
-
-/// Enables encryption if log format `version` is new enough that every build that can read it supports
-/// encryption. Existing plaintext records are encrypted the next time the store is opened.
-pub(crate) fn encrypt_if_supported(disk: &Disk, version: u16) -> io::Result<()> {
-    if !LogFormat(version).encrypts_storage() || disk.is_encrypting() {
-        return Ok(());
-    }
-    let owner: Option<StoreOwner> = disk.get(META, OWNER_KEY)?;
-    disk.enable_encryption();
-    let mut batch = WriteBatch::default();
-    disk.put(&mut batch, META, OWNER_KEY, &owner);
-    disk.write(batch)
 }
 
 /// Checks that every log entry decodes and that the log has no gaps.
@@ -138,14 +121,12 @@ pub(crate) fn read_vote(disk: &Disk) -> io::Result<Option<Vote>> {
     disk.get(META, VOTE_KEY)
 }
 
-/// Durably replaces the log, snapshot and vote. `version` is the log format that the snapshot requires.
+/// Durably replaces the log, snapshot and vote.
 pub(crate) fn replace_contents(
     disk: &Disk,
-    version: u16,
     (meta, data): (&SnapshotMeta, &[u8]),
     vote: &Vote,
 ) -> io::Result<()> {
-    encrypt_if_supported(disk, version)?;
     let mut batch = WriteBatch::default();
     disk.remove_range(&mut batch, LOG, 0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
     snapshot::put(disk, &mut batch, meta, data);

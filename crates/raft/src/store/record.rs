@@ -56,14 +56,14 @@ impl From<RecordError> for std::io::Error {
     }
 }
 
-/// Frames `bytes` for storage under `key` in column family `family`, encrypting them if `cipher` is given.
-pub(crate) fn encode(family: &str, key: &[u8], bytes: &[u8], cipher: Option<&StoreKey>) -> Vec<u8> {
-    match cipher {
-        None => frame_record(PLAINTEXT_FORMAT, family, key, bytes),
-        Some(cipher) => {
-            frame_record(ENCRYPTED_FORMAT, family, key, &cipher.encrypt(&associated_data(family, key), bytes))
-        }
-    }
+/// Encrypts and frames `bytes` for storage under `key` in column family `family`.
+pub(crate) fn encode(family: &str, key: &[u8], bytes: &[u8], cipher: &StoreKey) -> Vec<u8> {
+    frame_record(ENCRYPTED_FORMAT, family, key, &cipher.encrypt(&associated_data(family, key), bytes))
+}
+
+/// Frames `bytes` with a checksum only.
+pub(crate) fn encode_plain(family: &str, key: &[u8], bytes: &[u8]) -> Vec<u8> {
+    frame_record(PLAINTEXT_FORMAT, family, key, bytes)
 }
 
 fn frame_record(format: u8, family: &str, key: &[u8], bytes: &[u8]) -> Vec<u8> {
@@ -148,15 +148,14 @@ pub(crate) const SNAPSHOT: &str = "snapshot";
 
 #[cfg(test)]
 mod tests {
-    use super::{RecordError, StoreKey, decode, encode};
+    use super::{RecordError, StoreKey, decode, encode, encode_plain};
 
     #[test]
     fn detects_any_flipped_bit_and_names_record() {
         let key = 57_u64.to_be_bytes();
         let cipher = StoreKey::derive("a");
-        for cipher in [None, Some(&cipher)] {
-            assert_detects_corruption(&key, &encode("log", &key, b"hello", cipher), cipher);
-        }
+        assert_detects_corruption(&key, &encode_plain("log", &key, b"hello"), None);
+        assert_detects_corruption(&key, &encode("log", &key, b"hello", &cipher), Some(&cipher));
     }
 
     fn assert_detects_corruption(key: &[u8], record: &[u8], cipher: Option<&StoreKey>) {
@@ -176,7 +175,7 @@ mod tests {
 
     #[test]
     fn rejects_record_under_wrong_key() {
-        let record = encode("meta", b"vote", b"hello", None);
+        let record = encode_plain("meta", b"vote", b"hello");
         assert!(matches!(decode("meta", b"committed", &record, None), Err(RecordError::Damaged { .. })));
         assert!(matches!(decode("snapshot", b"vote", &record, None), Err(RecordError::Damaged { .. })));
     }
@@ -184,7 +183,7 @@ mod tests {
     #[test]
     fn decrypts_only_with_matching_key() {
         let (store_key, wrong_key) = (StoreKey::derive("a"), StoreKey::derive("b"));
-        let record = encode("meta", b"vote", b"hello", Some(&store_key));
+        let record = encode("meta", b"vote", b"hello", &store_key);
         assert!(!record.windows(5).any(|bytes| bytes == b"hello"));
         for cipher in [None, Some(&wrong_key)] {
             let reason = decode("meta", b"vote", &record, cipher).unwrap_err().to_string();

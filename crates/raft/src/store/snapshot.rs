@@ -40,12 +40,6 @@ impl SnapshotStore {
         }
     }
 
-    /// Enables encryption if log format `version` supports it. Must be called before saving a snapshot in
-    /// that format.
-    pub(crate) fn encrypt_if_supported(&self, version: u16) -> io::Result<()> {
-        super::encrypt_if_supported(&self.disk, version)
-    }
-
     /// Saves a snapshot durably. This call blocks.
     pub(crate) fn save(&self, meta: &SnapshotMeta, data: &[u8]) -> io::Result<()> {
         let _guard = self.lock.lock();

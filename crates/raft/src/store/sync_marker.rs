@@ -70,7 +70,7 @@ fn read_state(file: &mut File) -> io::Result<MarkerState> {
 }
 
 fn encode(sequence: u64) -> Vec<u8> {
-    record::encode(FILE_NAME, b"", &sequence.to_be_bytes(), None)
+    record::encode_plain(FILE_NAME, b"", &sequence.to_be_bytes())
 }
 
 impl SyncMarker {

@@ -39,7 +39,7 @@ async fn child_that_writes_subprocess() {
     let node = open(Path::new(&data_dir)).await;
     node.bootstrap("test", bootstrap_command()).await.unwrap();
     let first_number = node.state().projects.len();
-    for n in first_number.. {
+    for n in first_number..usize::MAX {
         let name = format!("shop-{n}");
         put_project(&node, &name).await.unwrap();
         writeln!(std::io::stdout(), "\n{ACK_PREFIX}{name}").unwrap();

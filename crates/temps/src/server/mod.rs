@@ -10,6 +10,7 @@ mod failed_entry;
 mod files;
 pub(crate) mod membership;
 mod node;
+mod old_format;
 mod old_pools;
 mod preflight;
 mod publish;

@@ -186,6 +186,8 @@ impl Node {
         tasks.spawn_fallible(|shutdown| sync_peer_keys(Arc::clone(&ledger), self.peers.clone(), shutdown));
         enrollment::bootstrap_cluster(self, start_mode).await?;
         tasks.spawn_fallible(|shutdown| enrollment::ensure_membership(self, start_mode, shutdown));
+        // Everything below changes the cluster or this machine, which only the rules of a supported format may decide.
+        tasks.hold_until(super::old_format::wait_for_switch(Arc::clone(&ledger)));
         tasks.spawn_endless(self.ledger.clone().reconcile_members());
         if let Some(configured) = self.config.domain.clone() {
             tasks.spawn_endless(domain::warn_if_ignored(Arc::clone(&ledger), configured));

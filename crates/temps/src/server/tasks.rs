@@ -13,6 +13,8 @@ use super::SHUTDOWN_TIMEOUT;
 pub(super) struct Tasks {
     join_set: JoinSet<Result<()>>,
     shutdown: CancellationToken,
+    /// If set, new tasks wait until this is cancelled.
+    start: Option<CancellationToken>,
 }
 
 impl Tasks {
@@ -29,7 +31,29 @@ impl Tasks {
     where
         F: Future<Output = Result<()>> + Send + 'static,
     {
-        self.join_set.spawn(run(self.shutdown.clone()));
+        let (task, start, shutdown) = (run(self.shutdown.clone()), self.start.clone(), self.shutdown.clone());
+        self.join_set.spawn(async move {
+            match start {
+                Some(start) if shutdown.run_until_cancelled(start.cancelled()).await.is_none() => Ok(()),
+                Some(_) | None => task.await,
+            }
+        });
+    }
+
+    /// Makes the tasks that are spawned from now on wait for `condition`.
+    pub(super) fn hold_until(&mut self, condition: impl Future<Output = ()> + Send + 'static) {
+        let start = CancellationToken::new();
+        self.start = Some(start.clone());
+        self.join_set.spawn(
+            self.shutdown
+                .clone()
+                .run_until_cancelled_owned(async move {
+                    condition.await;
+                    start.cancel();
+                    pending::<()>().await;
+                })
+                .map(|_| Ok(())),
+        );
     }
 
     /// Spawns a task that never returns. It is dropped at shutdown.

@@ -26,7 +26,6 @@ impl Client {
     /// Streams a deployment's events, starting after the given event ID, until the deployment ends. Events
     /// arrive in order and without duplicates. If the node fails, the stream resumes from another node. An
     /// error ends the stream; the caller can then resume from the last event received.
-    #[must_use]
     pub fn watch_deployment(
         &self,
         deployment_number: u64,

@@ -17,7 +17,7 @@ pub const PROMOTION_LOSS: &str = "Confirmed writes that it lacks are lost for go
 /// What happens if a rotation revokes the old passwords at once.
 pub const REVOCATION_RISK: &str = "Its applications fail until they have restarted.";
 
-/// Returns the database's engine. Defaults to PostgreSQL, because nodes before 0.16 do not send it.
+/// Returns the database's engine.
 #[must_use]
 pub fn engine(database: &Database) -> DatabaseEngine {
     DatabaseEngine::parse(&database.engine).unwrap_or_default()

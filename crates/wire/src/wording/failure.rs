@@ -55,7 +55,7 @@ impl Failure {
         let mut facts = vec![("Why", deployment.reason.clone())];
         // Omit the instance's details after a failed smoke test. The instance was healthy, so its health
         // check and exit status do not explain the failure.
-        let is_smoke_test = deployment.has_failed_smoke_test();
+        let is_smoke_test = deployment.smoke_test_failed();
         let blames_instance = stage != Stage::Building && !is_smoke_test && deployment.details.is_empty();
         let instance = failed_instance(detail, deployment).filter(|_| blames_instance);
         if let Some(instance) = instance {

@@ -146,7 +146,7 @@ fn restore_and_remove(cluster: &Cluster, walk: &Walk) -> Result {
     const NAMES: [&str; 2] = ["first", "second"];
     walk.chrome.set_time_zone("Asia/Tokyo")?;
     let time = jiff::Timestamp::from_second(jiff::Timestamp::now().as_second()).unwrap_or_default();
-    let local = time.to_zoned(jiff::tz::offset(9).to_time_zone());
+    let local = time.to_zoned_datetime(jiff::tz::offset(9).to_time_zone());
     let round = Round::default();
     walk.form("RestoreDatabase", POSTGRES_PAGE)
         .fill("name", round.pick(NAMES))

@@ -91,7 +91,7 @@ impl Clock {
 }
 
 fn lag_of(time: Timestamp) -> Duration {
-    Duration::from_secs(SystemTime::from(time).elapsed().unwrap_or_default().as_secs())
+    Duration::from_secs(u64::try_from(Timestamp::now().duration_since(time).as_secs()).unwrap_or_default())
 }
 
 /// Lists files and directories recursively, and skips those that are deleted meanwhile.

@@ -161,7 +161,7 @@ impl Site {
     /// Uploads a self-signed certificate, and keeps it in a file named after the domain.
     pub(super) fn upload_certificate(&self, domain: &str, lifetime: Duration) -> Result {
         let (key, mut params) = (KeyPair::generate()?, CertificateParams::new([domain.to_owned()])?);
-        params.not_after = std::time::SystemTime::from(self.clock.now() + lifetime).into();
+        params.not_after = std::time::SystemTime::try_from(self.clock.now() + lifetime)?.into();
         let file = self.path(domain);
         fs::write(&file, params.self_signed(&key)?.pem())?;
         fs::write(format!("{file}.key"), key.serialize_pem())?;

@@ -26,9 +26,8 @@ fn file(name: &str) -> Vec<u8> {
 fn patch(layers: [&[Vec<u8>]; 3]) -> io::Result<Vec<String>> {
     let dir = tempfile::tempdir()?;
     let pin = ChunkPin::new(Arc::new(Store::open(dir.path().to_owned())?));
-    let [lower, old, new] = layers.map(|entries| {
-        pin.write_file(&mut [entries.concat(), vec![0; 1024]].concat().as_slice(), true).unwrap()
-    });
+    let [lower, old, new] = layers
+        .map(|entries| pin.write_file(&mut [entries.concat(), vec![0; 1024]].concat().as_slice()).unwrap());
     let mut patch = Vec::new();
     super::write(&pin, &[&lower], (&old, &new), u64::MAX, &mut patch)?;
     let mut archive = tar::Archive::new(patch.as_slice());

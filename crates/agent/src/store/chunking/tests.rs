@@ -38,9 +38,9 @@ fn with_pin(test: impl FnOnce(&ChunkPin)) {
 }
 
 /// Stores a file and checks that it reads back unchanged.
-fn round_trip(pin: &ChunkPin, mut file: &[u8], split_headers: bool) -> Entry {
+fn round_trip(pin: &ChunkPin, mut file: &[u8]) -> Entry {
     let expected = file;
-    let entry = pin.write_file(&mut file, split_headers).expect("stored");
+    let entry = pin.write_file(&mut file).expect("stored");
     let mut actual = Vec::new();
     pin.read_file(&entry, &mut actual).expect("read");
     assert!(
@@ -54,9 +54,9 @@ fn round_trip(pin: &ChunkPin, mut file: &[u8], split_headers: bool) -> Entry {
 #[test]
 fn rebuilt_layer_adds_little_although_every_file_has_a_new_time() {
     with_pin(|pin| {
-        round_trip(pin, &layer(1_000, b""), true);
+        round_trip(pin, &layer(1_000, b""));
         let first_bytes = pin.new_bytes();
-        round_trip(pin, &layer(2_000, &[b'x'; 700]), true);
+        round_trip(pin, &layer(2_000, &[b'x'; 700]));
         let added_bytes = pin.new_bytes() - first_bytes;
         assert!(first_bytes > 20_000_000 && added_bytes < 2_200_000, "{first_bytes}, then {added_bytes}");
     });
@@ -70,11 +70,10 @@ fn any_file_survives_the_round_trip() {
     let with_garbage = [&layer[..512], &noise(1, 50_000)].concat();
     with_pin(|pin| {
         for length in [0, 1, 511, 512, 513, 10_512, 10_752, 10_753, 100_000] {
-            round_trip(pin, &layer[..length], true);
+            round_trip(pin, &layer[..length]);
         }
-        round_trip(pin, &oversized, true);
-        round_trip(pin, &with_garbage, true);
-        assert!(round_trip(pin, &vec![0; 5 << 20], true).headers.is_empty());
-        assert!(round_trip(pin, layer, false).headers.is_empty(), "older versions cannot join headers");
+        round_trip(pin, &oversized);
+        round_trip(pin, &with_garbage);
+        assert!(round_trip(pin, &vec![0; 5 << 20]).headers.is_empty());
     });
 }

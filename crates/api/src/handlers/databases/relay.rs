@@ -24,8 +24,7 @@ const MAX_RETRIES: usize = 5;
 const BUFFER_BYTES: usize = 32 << 10;
 
 /// Returns the address of a database container on this node, if `start` asks for an operation that can be
-/// relayed to it. The operation is recognized by its command line, because nodes of earlier versions send and
-/// expect operations in that form.
+/// relayed to it. The operation is recognized by its command line.
 pub(crate) fn find_target(context: &ApiContext, start: &StartCommand) -> Option<SocketAddr> {
     let state = context.ledger.state();
     let instance = state.instances.get(&InstanceId(start.instance?)).filter(|i| {

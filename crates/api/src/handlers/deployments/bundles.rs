@@ -204,7 +204,5 @@ async fn copy_to_peer(
 async fn peer_has_bundle(context: &ApiContext, node: &Node, request: FetchArtifactRequest) -> bool {
     let mut client = context.peers.bulk_client(node.id, &node.control_addr);
     let first_message = async { client.fetch_artifact(request).await?.into_inner().message().await };
-    // Drop the stream after the first message, because a node older than version 0.17 would go on to send the
-    // whole bundle.
     matches!(tokio::time::timeout(QUERY_TIMEOUT, first_message).await, Ok(Ok(Some(_))))
 }

@@ -13,7 +13,6 @@ use temps_core::model::{
     ClusterState, Deployment, DeploymentId, DesiredState, Environment, Instance, InstanceId, Node,
     ObservedState, Release, Role,
 };
-use temps_core::version::LogFormat;
 use temps_wire::proto::{CommandInput, CommandOutput, StartCommand};
 use tonic::{Status, Streaming};
 
@@ -257,20 +256,9 @@ fn select_node<'a>(
         let runs_release = ready_instances().any(|i| i.node == node.id && i.release == release.id);
         (hosts_volumes(environment, node), !node.cordoned, runs_release, node.id == local_id)
     };
-    let node = state.up_nodes().filter(has_release).max_by_key(node_priority).ok_or_else(|| {
+    state.up_nodes().filter(has_release).max_by_key(node_priority).ok_or_else(|| {
         Status::unavailable(format!("no live node has the release of {target}; try again in a moment"))
-    })?;
-    // Reject a node older than Temps 0.17 if the command must run in a specific deployment. Such a node would
-    // ignore `start.deployment` and use the live release.
-    if let Some(id) = start.deployment
-        && !LogFormat::of_program(&node.version).runs_commands_in_deployments()
-    {
-        return Err(Status::failed_precondition(format!(
-            "running a command in deployment #{id} needs temps 0.17 or newer, but its node {} runs {}; upgrade it first",
-            node.name, node.version
-        )));
-    }
-    Ok(node)
+    })
 }
 
 /// Returns a deployment's release. Fails if no node has the release's image or bundle.

@@ -21,7 +21,7 @@ use temps_wire::proto::{
     HistoryPoint, HistoryTraffic, NodeHistoryOfRelease, NodeHistoryPoint, NodeHistoryRequest,
     NodeHistoryResponse,
 };
-use tonic::{Code, Response, Status};
+use tonic::{Response, Status};
 
 use super::metrics;
 use crate::auth::caller::Caller;
@@ -166,9 +166,6 @@ pub(crate) async fn await_peer_response<T>(
     match tokio::time::timeout(NODE_TIMEOUT, request).await {
         Err(_) => Err(format!("no response within {} s", NODE_TIMEOUT.as_secs())),
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            Err("the node's version does not support this query; upgrade the node".to_owned())
-        }
         Ok(Err(status)) => Err(truncate_message(format!("the node is not responding: {}", status.message()))),
     }
 }

@@ -118,14 +118,14 @@ fn selected_problems(
     })
 }
 
+/// Tells a client of version 0.17 that every environment has today's defaults.
 pub(crate) async fn get_defaults(
-    context: &ApiContext,
+    _: &ApiContext,
     _: Caller,
     request: GetDefaultsRequest,
 ) -> ApiResult<GetDefaultsResponse> {
     limits::check_environment(&request.project, &request.environment)?;
-    let overload = context.read_best_effort().await.state.format().has_overload_settings();
-    Ok(GetDefaultsResponse { legacy: false, overload, omits_project_file: true })
+    Ok(GetDefaultsResponse { legacy: false, overload: true, omits_project_file: true })
 }
 
 pub(crate) async fn scale(

@@ -33,7 +33,7 @@ pub(crate) async fn list(
     Ok(ListAssetsResponse {
         archives: archives.collect(),
         nodes_up: count_u32(state.up_nodes()),
-        needs_upgrade: !state.format().archives_assets(),
+        needs_upgrade: false,
     })
 }
 

@@ -14,7 +14,6 @@ use temps_core::model::{
 };
 use temps_core::routing::domains::{self, DomainOrigin, can_get_certificate};
 use temps_core::routing::host;
-use temps_core::version::LogFormat;
 use temps_identity::certificate::{CertificateInfo, parse};
 use temps_identity::seal::{CERT_KEY_PURPOSE, Seal};
 use temps_identity::token::Fingerprint;
@@ -60,11 +59,7 @@ pub(crate) async fn add(
     let is_served =
         environment_in(&state).zip(names.get(&name)).is_some_and(|(id, owners)| owners.contains_key(&id));
     let needs_restart = !is_served && add_name(context, &caller, &request, &name).await?.needs_restart;
-    let state = context.ledger.state();
-    // Older versions do not support certificates owned by an environment.
-    if state.nodes.values().all(|node| LogFormat::of_program(&node.version).has_certificate_owners()) {
-        uploaded_cert.environment = environment_in(&state);
-    }
+    uploaded_cert.environment = environment_in(&context.ledger.state());
     // Use a separate idempotency key, because `AddDomain` may have used the caller's key.
     let key = caller.ledger_idempotency_key().map(|key| format!("{key}/certificate"));
     let command = Command::PutCertificate(uploaded_cert);

@@ -1,7 +1,5 @@
 //! Serves a state with a problem, and looks for the problem in the API, the dashboard, the metrics and the CLI.
 
-use std::collections::BTreeSet;
-
 use serde_json::Value;
 use temps_cli::testing as cli;
 use temps_core::command::{Access, Command, NewCode};
@@ -10,8 +8,7 @@ use temps_core::problems::{Freshness, ProblemKind as Kind};
 use temps_identity::token::{ApiToken, SessionSecret};
 use temps_ledger::{Ledger, wall_clock};
 use temps_wire::client::Api;
-use temps_wire::conditions;
-use temps_wire::proto::{Condition, StatusRequest, StatusResponse};
+use temps_wire::proto::{Condition, StatusRequest};
 use tokio::sync::watch;
 
 use super::Documented;
@@ -52,7 +49,6 @@ pub(super) async fn check(peers: &Cluster, mut world: World, row: &Documented) {
         assert!(condition.command.starts_with("temps "), "{condition:?}");
         assert_eq!(cli::usage_error(&condition.command), None, "{condition:?}");
     }
-    check_old_response(&status);
     let case = Case { cluster, row, condition };
     case.check_http_and_metrics().await;
     case.check_dashboard().await;
@@ -60,22 +56,6 @@ pub(super) async fn check(peers: &Cluster, mut world: World, row: &Documented) {
     case.check_status().await;
     case.check_doctor().await;
     case.check_deployment_and_upgrade().await;
-}
-
-/// Checks that the fields of version 0.16 yield the same subjects, because an upgrade compares them before and
-/// after.
-fn check_old_response(status: &StatusResponse) {
-    let old = StatusResponse { conditions: Vec::new(), has_conditions: false, ..status.clone() };
-    let [old, new] = [&old, status].map(|status| {
-        let list = conditions::of_status(status);
-        let problems: BTreeSet<_> = list.iter().filter(|c| c.is_problem()).map(|c| c.text.clone()).collect();
-        // Compare only the kinds that the status implies. The upgrade asks an old node separately about the quorum
-        // and the databases.
-        let is_compared = |kind: Kind| kind.blocks_upgrade() && conditions::is_implied_by_status(kind);
-        let blocking = list.into_iter().filter(|c| c.kind().is_some_and(is_compared));
-        (problems, blocking.map(|c| c.subject).collect::<BTreeSet<_>>())
-    });
-    assert_eq!(old, new);
 }
 
 impl Case<'_> {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use temps_deploy::versions;
 use temps_identity::token::ApiToken;
 use temps_project::text_file;
 use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
@@ -10,7 +11,7 @@ use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
 use super::grant;
 use crate::commands::context::first_free;
 use crate::commands::nodes::known_nodes;
-use crate::commands::{Console, SecretArg, context, versions};
+use crate::commands::{Console, SecretArg, context};
 use crate::connection;
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::access::AccountStatus;
-use temps_core::version::FORMAT_0_18;
+use temps_deploy::versions;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     AddPersonRequest, CreateSetupCodeRequest, ListPeopleRequest, Person, PersonCode, RemovePersonRequest,
@@ -14,7 +14,7 @@ use temps_wire::wording::responses;
 
 use super::grant::{self, GrantArgs, format_time_left, parse_days};
 use super::tokens;
-use crate::commands::{Console, versions};
+use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -231,7 +231,7 @@ async fn update(console: &mut Console, request: SetPersonRequest) -> Result<Code
             .help("pass --role, --project, --remove-project, --disable, --enable or --reset-password"));
     }
     if changes_roles && !request.all_projects {
-        versions::require(console, FORMAT_0_18, "changing some of a user's roles").await?;
+        versions::require(&console.client()?, "changing some of a user's roles").await?;
     }
     let response = console.client()?.send(&request, Api::set_person).await?;
     let (name, user) = (escape(&response.name), response.person.as_ref());

@@ -7,7 +7,7 @@ use serde_json::json;
 use temps_bucket::{Location, without_bucket_in_endpoint};
 use temps_core::model::DAY;
 use temps_core::text;
-use temps_core::version::{FORMAT_0_17, FORMAT_0_18};
+use temps_deploy::versions;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     AddBackupPlaceRequest, BackupPlace, ListBackupPlacesRequest, ListBackupPlacesResponse,
@@ -17,7 +17,7 @@ use temps_wire::wording;
 
 use super::{exposures, recovery};
 use crate::commands::projects::secrets::read_secret;
-use crate::commands::{Console, parse_duration, versions};
+use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::json::{self, time};
 use crate::screen::{Table, escape};
@@ -102,9 +102,6 @@ impl BucketArgs {
 }
 
 pub(super) async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
-    if args.write_only == Some(true) {
-        versions::require(console, FORMAT_0_17, "--write-only").await?;
-    }
     let stored = fetch(console).await?.places.into_iter().find(|place| place.name == args.name);
     if let Some(stored) = &stored {
         let differs = |given: &Option<String>, stored: &str| {
@@ -144,7 +141,7 @@ async fn require_guard(console: &mut Console, name: &str, args: &AbandonArgs) ->
         return Ok(());
     }
     let result =
-        versions::require(console, FORMAT_0_18, "the check that nothing uses a backup destination").await;
+        versions::require(&console.client()?, "the check that nothing uses a backup destination").await;
     result.map_err(|failure| {
         failure.help(format!("to go on without the check, add --accept {}", escape(&harm)))
     })

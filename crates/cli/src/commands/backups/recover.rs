@@ -7,7 +7,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use temps_core::recovery::report::ItemKind;
-use temps_core::text::frozen;
 use temps_identity::recovery::RecoverySecret;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{
@@ -59,8 +58,6 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Exit with 9 instead of 1 if the cluster runs but something is still missing
-    // `cluster create` sets the environment variable instead of passing the flag, because an older version of
-    // Temps on the machine would reject an unknown flag.
     #[arg(long, hide = true, env = "TEMPS_RECOVER_DETAILED_EXIT_CODE")]
     detailed_exit_code: bool,
 }
@@ -149,7 +146,7 @@ fn conclude(console: &mut Console, report: &RecoveryReport, incomplete_code: Cod
     }
     console.screen.note("");
     if !recovery::is_complete(report) {
-        return Err(Failure::new(incomplete_code, frozen::RECOVERY_INCOMPLETE)
+        return Err(Failure::new(incomplete_code, "not everything is back")
             .help("the cluster continues when the obstacles are gone; repeat this command to follow it"));
     }
     console.screen.note(if report.is_rehearsal {

@@ -19,7 +19,7 @@ pub(super) fn print(console: &mut Console, report: &RecoveryReport) -> Result<()
     for item in &report.items {
         let time =
             item.restored_to_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms.try_into().ok()?).ok());
-        let time = time.map(|time| time.to_zoned(console.screen.options.zone.clone()));
+        let time = time.map(|time| time.to_zoned_datetime(console.screen.options.zone.clone()));
         let loss = time.map(|time| format!("changes after {}", time.strftime("%F %T %Z")));
         let is_blocked = item.state() == Some(RecoveryState::Blocked);
         advice.extend(is_blocked.then(|| format!("{}: {}", item.subject, item.detail)));

@@ -1,7 +1,5 @@
 //! Links databases to applications, prints connection URLs, and rotates passwords.
 
-use temps_core::databases::APP_ROLE;
-use temps_core::version::FORMAT_0_16;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     Database, DatabaseChanged, DatabaseLink, DatabaseUrl, DatabaseUrlRequest, RotateDatabaseRequest,
@@ -10,16 +8,12 @@ use temps_wire::wording::databases as wording;
 
 use super::args::{LinkArgs, WaitArgs};
 use super::wait::{Goal, follow};
-use super::{Console, confirm, versions};
+use super::{Console, confirm};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
 
 pub(super) async fn to_link(console: &mut Console, args: &LinkArgs) -> Result<Option<DatabaseLink>, Failure> {
-    if args.read_only || args.role.is_some() {
-        versions::require(console, FORMAT_0_16, if args.read_only { "--read-only" } else { "--role" })
-            .await?;
-    }
     let target = Target { project: args.project.clone(), environment: args.environment.clone() };
     let environment = console.environment(&target)?;
     Ok(target.project.map(|project| DatabaseLink {
@@ -41,15 +35,7 @@ pub(super) async fn fetch_url(
     console: &mut Console,
     request: &DatabaseUrlRequest,
 ) -> Result<DatabaseUrl, Failure> {
-    if request.read_only {
-        versions::require(console, FORMAT_0_16, "--read-only").await?;
-    }
-    let mut url = console.client()?.send(request, Api::show_database_url).await?;
-    // Fill in the default database user, because nodes older than 0.16 leave this field empty.
-    if url.user.is_empty() {
-        APP_ROLE.clone_into(&mut url.user);
-    }
-    Ok(url)
+    Ok(console.client()?.send(request, Api::show_database_url).await?)
 }
 
 pub(super) async fn rotate(
@@ -58,7 +44,6 @@ pub(super) async fn rotate(
     wait: WaitArgs,
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
-    versions::require(console, FORMAT_0_16, "`temps databases rotate`").await?;
     let name = &request.database;
     let mut question = format!("{}?", wording::rotation_question(name, request.now));
     if request.now {

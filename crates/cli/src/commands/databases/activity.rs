@@ -22,8 +22,7 @@ pub(super) async fn show(console: &mut Console, database: String) -> Result<Code
     let (database, activity) =
         tokio::join!(fetch(&client, &name.database), client.send(&name, Api::get_database_activity));
     let database = database?;
-    // Show the database's status even if the activity request fails, as it does on older nodes that do not
-    // support it.
+    // Show the database's status even if the activity request fails.
     let activity = activity.unwrap_or_else(|error| DatabaseActivity {
         unavailable: Failure::from(error).message,
         ..DatabaseActivity::default()

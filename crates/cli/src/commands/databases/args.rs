@@ -8,13 +8,12 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use temps_core::model::DatabaseEngine;
-use temps_core::version::FORMAT_0_16;
 use temps_project::file::parse_memory;
 use temps_wire::proto::DatabaseOptions;
 use temps_wire::wording::databases as wording;
 
 use super::import::{CutoverArgs, ImportArgs};
-use crate::commands::{Console, parse_duration, versions};
+use crate::commands::parse_duration;
 use crate::exit::Failure;
 use crate::settings::ConfirmArgs;
 use crate::timeline::now_ms;
@@ -266,11 +265,8 @@ pub struct WaitArgs {
 }
 
 impl OptionArgs {
-    pub(super) async fn resolve(self, console: &mut Console) -> Result<DatabaseOptions, Failure> {
+    pub(super) fn resolve(self) -> Result<DatabaseOptions, Failure> {
         let settings = wording::setting_changes(self.set, self.unset).map_err(Failure::usage)?;
-        if !settings.is_empty() {
-            versions::require(console, FORMAT_0_16, "a setting of a database").await?;
-        }
         Ok(DatabaseOptions {
             copies: self.copies,
             memory_bytes: self.memory,

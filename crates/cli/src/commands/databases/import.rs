@@ -5,10 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use temps_core::databases::END_OF_DUMP;
-use temps_core::version::FORMAT_0_16;
 use temps_wire::client::ClientError;
-use temps_wire::codes::ErrorCode;
 use temps_wire::proto::{CommandInput, CommandOutput};
 use temps_wire::wording::databases as wording;
 use tokio::sync::{mpsc, oneshot};
@@ -16,8 +13,7 @@ use tonic::Streaming;
 
 use super::connect::open;
 use super::dumps::{self, STANDARD_STREAM, receive};
-use super::{Console, confirm, fetch, versions};
-use crate::commands::deployments::exec::forward_input;
+use super::{Console, confirm, fetch};
 use crate::commands::projects::secrets::read_secret;
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, escape};
@@ -128,18 +124,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
     if let Some(path) = &args.file {
         let dump = dumps::read(console, database, path)?;
         check_image(console, database, &args.options).await?;
-        if args.options != (LoadOptions { replace: args.options.replace, ..LoadOptions::default() }) {
-            return perform(console, database, "import-file", &options, Some(dump)).await;
-        }
-        let mut operation = Operation::open(console, database, "import-file").await?;
-        match operation.output.message().await {
-            Err(status) if ErrorCode::DatabaseOperationUnsupported.matches(&status) => {
-                return import_with_old_version(console, database, dump).await;
-            }
-            greeting => check_greeting(greeting.map_err(ClientError::from)?)?,
-        }
-        let report = operation.finish(&mut console.screen, &options, Some(dump)).await?;
-        return print_report(console, database, report);
+        return perform(console, database, "import-file", &options, Some(dump)).await;
     }
     let name = if let Some(mut url) = args.from {
         if url == STANDARD_STREAM {
@@ -217,28 +202,9 @@ async fn perform(
     options: &Options,
     dump: Option<Box<dyn BufRead + Send>>,
 ) -> Result<Code, Failure> {
-    versions::require(console, FORMAT_0_16, "this kind of import").await?;
     let operation = Operation::start(console, database, name).await?;
     let report = operation.finish(&mut console.screen, options, dump).await?;
     print_report(console, database, report)
-}
-
-async fn import_with_old_version(
-    console: &mut Console,
-    database: &str,
-    dump: Box<dyn BufRead + Send>,
-) -> Result<Code, Failure> {
-    let (output, input) = open(&console.client()?, database, "import").await?;
-    forward_input(Box::new(dump.chain(END_OF_DUMP)), input);
-    receive(&mut console.screen, output, |_, _| Ok(())).await?;
-    console.screen.warn(&escape(&format!(
-        "{database} or the cluster is not fully upgraded, so the role app may bypass row-level security; \
-         if the dump has policies, run ALTER TABLE ... FORCE ROW LEVEL SECURITY on their tables"
-    )));
-    console.print_result(
-        &json!({ "database": database, "imported": true }),
-        &escape(&format!("Imported the dump into {database}.")),
-    )
 }
 
 fn print_report(console: &mut Console, database: &str, report: Report) -> Result<Code, Failure> {
@@ -247,27 +213,15 @@ fn print_report(console: &mut Console, database: &str, report: Report) -> Result
     console.print_result(&result.into(), &report.text.lines().map(escape).collect::<Vec<_>>().join("\n"))
 }
 
-fn check_greeting(message: Option<CommandOutput>) -> Result<(), Failure> {
-    let greeting = message.unwrap_or_default().text;
-    if greeting[..] != *b"\n" {
-        let reason = String::from_utf8_lossy(&greeting);
-        return Err(Failure::other(escape(&format!("the operation did not start: {}", reason.trim()))));
-    }
-    Ok(())
-}
-
 impl Operation {
     /// Starts an import operation, and waits until it prints an empty line to signal that it is running.
     async fn start(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
-        let mut operation = Self::open(console, database, name).await?;
-        check_greeting(operation.output.message().await.map_err(ClientError::from)?)?;
-        Ok(operation)
-    }
-
-    /// Requests an import operation without waiting for it to start. The first output message reports whether
-    /// it started.
-    async fn open(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
-        let (output, input) = open(&console.client()?, database, name).await?;
+        let (mut output, input) = open(&console.client()?, database, name).await?;
+        let greeting = output.message().await.map_err(ClientError::from)?.unwrap_or_default().text;
+        if greeting[..] != *b"\n" {
+            let reason = String::from_utf8_lossy(&greeting);
+            return Err(Failure::other(escape(&format!("the operation did not start: {}", reason.trim()))));
+        }
         Ok(Self { output, input })
     }
 

@@ -104,7 +104,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: DeployArgs) ->
         confirm_mode: console.settings.confirm_mode(args.consent),
         accept_by: AcceptBy::Flag,
         supersede: args.supersede,
-        no_rollback: args.no_rollback.checked(console).await?,
+        no_rollback: args.no_rollback.no_rollback,
         idempotency_key: &new_idempotency_key(),
         database_timeout: args.waiting.timeout,
     };

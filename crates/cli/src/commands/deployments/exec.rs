@@ -7,7 +7,6 @@ use std::io::{BufRead, Read};
 
 use parking_lot::Mutex;
 use serde_json::json;
-use temps_core::version::FORMAT_0_17;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{CommandInput, CommandOutput, ExplainInstanceRequest, StartCommand, TerminalSize};
 use tokio::sync::mpsc;
@@ -15,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
 use super::why::parse_instance_id;
-use crate::commands::{Console, parse_deployment_number, versions};
+use crate::commands::{Console, parse_deployment_number};
 use crate::exit::{Code, Failure};
 use crate::program::block_on;
 use crate::screen::{RawModeGuard, ResizeEvents, Screen, escape, leave_raw_mode, terminal_size};
@@ -77,9 +76,6 @@ pub struct ExecArgs {
 pub(in crate::commands) async fn run(console: &mut Console, args: RunArgs) -> Result<Code, Failure> {
     let RunArgs { command, deployment, process, common } = args;
     let (project, environment) = console.announce(&common.target)?;
-    if deployment.is_some() {
-        versions::require(console, FORMAT_0_17, "--deployment").await?;
-    }
     let start_command = StartCommand {
         project,
         environment,

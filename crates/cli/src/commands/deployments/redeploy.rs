@@ -1,11 +1,10 @@
 //! `temps deployments redeploy`: deploys the source of an earlier deployment again.
 
-use temps_core::version::FORMAT_0_17;
 use temps_deploy::review::{AcceptBy, Review};
 use temps_wire::client::Api;
 use temps_wire::proto::{Deployment, RedeployRequest};
 
-use super::super::{Console, versions};
+use super::super::Console;
 use super::control::DeploymentArgs;
 use super::{RepeatArgs, report_or_wait};
 use crate::exit::{Code, Failure};
@@ -28,10 +27,7 @@ pub struct RedeployArgs {
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
     let (deployment, rebuild) = (args.deployment.number, args.repeat.rebuild);
-    if rebuild {
-        versions::require(console, FORMAT_0_17, "--rebuild").await?;
-    }
-    let no_rollback = args.repeat.no_rollback.checked(console).await?;
+    let no_rollback = args.repeat.no_rollback.no_rollback;
     let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
     let client = console.client()?;
     let Deployment { project, environment, .. } = args.deployment.find(console).await?.1;

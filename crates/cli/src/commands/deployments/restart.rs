@@ -29,7 +29,7 @@ pub struct RestartArgs {
 pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
     let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
-    let no_rollback = args.repeat.no_rollback.checked(console).await?;
+    let no_rollback = args.repeat.no_rollback.no_rollback;
     let client = console.client()?;
     let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
     let live = client.send(&request, Api::get_settings).await?.deployment;

@@ -1,7 +1,6 @@
 //! `temps deployments rollback`: rolls back to the release of an earlier deployment.
 
 use temps_core::text;
-use temps_core::version::FORMAT_0_17;
 use temps_deploy::review::{AcceptBy, Review};
 use temps_deploy::screen::ConfirmMode;
 use temps_wire::client::{Api, Client, ClientError};
@@ -9,7 +8,6 @@ use temps_wire::proto::{Deployment, GetDeploymentRequest, ListDeploymentsRequest
 
 use super::super::{Console, parse_deployment_number};
 use super::{AcceptArgs, WaitArgs, report_or_wait};
-use crate::commands::versions;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
@@ -92,9 +90,6 @@ pub(in crate::commands) async fn rollback(
     let RollbackArgs { target, to, keep_secrets, restore_secrets, consent, waiting, accept } = args;
     let (project, environment) = (console.project(&target)?, console.environment(&target)?);
     let confirm_mode = console.settings.confirm_mode(consent);
-    if keep_secrets {
-        versions::require(console, FORMAT_0_17, "--keep-secrets").await?;
-    }
     let keep_secrets = (keep_secrets || restore_secrets).then_some(keep_secrets);
     let client = console.client()?;
     let target_number = match to {

@@ -4,14 +4,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use temps_core::version::NETWORK_FORMAT;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ExplainInstanceRequest, LogLine, LogsRequest};
 
 use crate::commands::deployments::why::parse_instance_id;
-use crate::commands::nodes::known_nodes::try_fetch_nodes;
 use crate::commands::projects::previews;
-use crate::commands::{Console, parse_deployment_number, versions};
+use crate::commands::{Console, parse_deployment_number};
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, Tone, escape, escape_bytes};
 use crate::settings::Target;
@@ -78,14 +76,6 @@ pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> R
         search: args.search.unwrap_or_default(),
     };
     let client = console.client()?;
-    let has_filter = request.deployment.is_some() || !request.level.is_empty() || !request.search.is_empty();
-    // Logs stay readable during an upgrade, so this is only a warning.
-    if has_filter
-        && let Some(warning) =
-            versions::unsupported(&try_fetch_nodes(&client).await, NETWORK_FORMAT, "filtering logs")
-    {
-        console.screen.warn(&warning);
-    }
     let screen = &mut console.screen;
     tokio::select! {
         biased;
@@ -153,10 +143,6 @@ async fn stream_logs(
         match lines.message().await {
             Ok(Some(line)) => {
                 *disconnected_at = None;
-                // Nodes running an older version ignore the instance filter.
-                if request.instance.is_some_and(|instance| line.instance != format!("i{instance}")) {
-                    continue;
-                }
                 *line_count += 1;
                 print_line(screen, &line)?;
             }

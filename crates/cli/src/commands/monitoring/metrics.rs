@@ -77,13 +77,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
         since_ms,
         ..GetUsageRequest::default()
     };
-    // Older nodes do not implement `GetUsage`, so errors are ignored.
-    let client = console.client()?;
-    let usage_call = client.call(|mut api| {
-        let usage_request = usage_request.clone();
-        async move { api.get_usage(usage_request).await }
-    });
-    let usage = usage_call.await.unwrap_or_default();
+    let usage = console.client()?.send(&usage_request, Api::get_usage).await?;
     if console.screen.is_json() {
         let mut output_json = to_json(project, environment, &history);
         output_json["usage"] = usage::to_json(&usage);

@@ -36,7 +36,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: StatusArgs) ->
         client = client.with_warning_handler(|_| {});
     }
     let response = client.send(&request, Api::status).await?;
-    let conditions = conditions::of_status(&response);
+    let conditions = response.conditions.clone();
     let mut problems: Vec<_> = conditions.iter().filter(|c| c.is_problem()).map(|c| c.text.clone()).collect();
     if response.environments.is_empty() && !request.environment.is_empty() {
         problems.push(format!("there is no environment {:?}", request.environment));

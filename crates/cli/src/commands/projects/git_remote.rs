@@ -10,7 +10,6 @@ mod refs;
 use std::io::BufRead;
 use std::path::Path;
 
-use temps_deploy::previews;
 use temps_project::git;
 use temps_wire::client::{Api, ClientError};
 use temps_wire::proto::{CommandOutput, StartCommand};
@@ -83,10 +82,8 @@ pub(in crate::commands) async fn run(console: &mut Console, args: GitRemoteArgs)
                 remote_refs = if rest == "for-push" {
                     configure_local_lfs(&args);
                     RemoteRefs::for_push(listing)
-                } else if listing.is_recorded {
-                    RemoteRefs::for_fetch(listing)
                 } else {
-                    return Err(fetch_error());
+                    RemoteRefs::for_fetch(listing)
                 };
                 console.screen.write_stdout(remote_refs.render(options.wants_object_format).as_bytes())?;
             }
@@ -107,7 +104,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: GitRemoteArgs)
             }
             "" => {
                 let refspecs = std::mem::take(&mut refspecs);
-                let report = push(console, (&args, project), &options, &remote_refs, &refspecs).await?;
+                let report = push(console, &args, &options, &remote_refs, &refspecs)?;
                 console.screen.write_stdout(format!("{report}\n").as_bytes())?;
                 // The list is outdated. Git asks for it again before another push.
                 remote_refs = RemoteRefs::default();
@@ -125,9 +122,9 @@ fn fetch_error() -> Failure {
 }
 
 /// Handles a batch of `push` commands, and returns a status line for each ref.
-async fn push(
+fn push(
     console: &mut Console,
-    (args, project): (&GitRemoteArgs, &str),
+    args: &GitRemoteArgs,
     options: &Options,
     remote_refs: &RemoteRefs,
     refspecs: &[String],
@@ -153,14 +150,6 @@ async fn push(
     for (refspec, source, name) in allowed {
         if is_aborted {
             report.push_str(&format!("error {name} atomic push failed\n"));
-        } else if source.is_empty() && !remote_refs.is_recorded && !options.is_dry_run {
-            let client = console.client()?;
-            report.push_str(
-                &match previews::remove_for_ref(&mut console.screen, &client, project, name).await {
-                    Ok(()) => format!("ok {name}\n"),
-                    Err(failure) => format!("error {name} {}\n", escape(&failure.message)),
-                },
-            );
         } else {
             if let Some(other) = remote_refs.conflict(name)
                 && !source.is_empty()
@@ -176,7 +165,7 @@ async fn push(
     }
     if !forwarded.is_empty() {
         let mut flags = options.flags();
-        flags.extend(remote_refs.is_recorded.then(|| format!("--push-option={}", git::LISTED_OPTION)));
+        flags.push(format!("--push-option={}", git::LISTED_OPTION));
         report.push_str(&nested::push(args, &flags, &forwarded, remote_refs)?);
     }
     Ok(report)

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::version::MACHINES_FORMAT;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     EnvironmentStatus, LifecycleChanged, RemainingVolume, RemoveEnvironmentRequest, RemoveProjectRequest,
@@ -11,8 +10,8 @@ use temps_wire::proto::{
 };
 use temps_wire::states::Standing;
 
+use crate::commands::Console;
 use crate::commands::deployments::AcceptArgs;
-use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, PRODUCTION, Target};
@@ -97,9 +96,6 @@ pub(in crate::commands) async fn stop(console: &mut Console, args: StopArgs) -> 
 
 pub(in crate::commands) async fn start(console: &mut Console, args: StartArgs) -> Result<Code, Failure> {
     let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
-    if args.empty_volumes {
-        versions::require(console, MACHINES_FORMAT, "--empty-volumes").await?;
-    }
     let request = StartEnvironmentRequest { project, environment, empty_volumes: args.empty_volumes };
     let no_change = console.client()?.send(&request, Api::start_environment).await?.no_change;
     let StartEnvironmentRequest { project, environment, .. } = request;
@@ -205,10 +201,7 @@ fn link_warning(all_environments: &[EnvironmentStatus], project: &str, environme
     let has_link = |source: &&EnvironmentStatus| {
         source.project != project
             && source.names.iter().any(|name| {
-                // Older nodes do not report the target's environment, which usually has the source's name.
-                let target =
-                    if name.environment.is_empty() { &source.environment } else { &name.environment };
-                name.project == project && environment.is_none_or(|removed| removed == target.as_str())
+                name.project == project && environment.is_none_or(|removed| removed == name.environment)
             })
     };
     let mut sources: Vec<_> = all_environments

@@ -6,7 +6,6 @@ use std::time::Duration;
 use serde_json::json;
 use temps_core::model::{Repository as RepositoryState, short_hash};
 use temps_core::text::frozen::warned_environment;
-use temps_core::version::REFS_FORMAT;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     ConnectRepositoryRequest, DisconnectRepositoryRequest, ListRepositoriesRequest, Repository,
@@ -17,7 +16,6 @@ use tokio::time::{Instant, sleep};
 use super::secrets::read_secret;
 use crate::commands::Console;
 use crate::commands::routing::domains;
-use crate::commands::versions::require;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -163,11 +161,6 @@ fn is_checked(repository: &Repository) -> bool {
 }
 
 async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Result<Code, Failure> {
-    for (flag, value) in [("--app-id", &request.app_id), ("--api", &request.api)] {
-        if !value.is_empty() {
-            require(console, REFS_FORMAT, flag).await?;
-        }
-    }
     let previous = fetch_repositories(console).await?.into_iter().find(|r| r.project == request.project);
     if previous.is_none() && request.url.is_empty() {
         return Err(Failure::usage(format!("{} has no repository yet; give its URL", request.project)));
@@ -216,7 +209,6 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
         );
     }
     let webhook_url = match response.webhook_url.as_str() {
-        // Older nodes return only the path.
         "" => format!("https://NODE:PORT{}", response.webhook_path),
         url => url.to_owned(),
     };

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use temps_core::version::{FORMAT_0_17, REFS_FORMAT};
 use temps_project::{names, text_file};
 use temps_wire::client::Api;
 use temps_wire::proto::{ListSecretsRequest, NewSecret, RestartRequest, SetSecretsRequest};
 
 use super::env;
-use crate::commands::{Console, versions};
+use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
@@ -158,10 +157,7 @@ async fn read_file_secret(
 ) -> Result<NewSecret, Failure> {
     Ok(match String::from_utf8(read_secret_bytes(console, file)?) {
         Ok(value) => NewSecret { name, value, file: true, base64: false },
-        Err(error) => {
-            versions::require(console, REFS_FORMAT, "a binary secret").await?;
-            NewSecret { name, value: STANDARD.encode(error.as_bytes()), file: true, base64: true }
-        }
+        Err(error) => NewSecret { name, value: STANDARD.encode(error.as_bytes()), file: true, base64: true },
     })
 }
 
@@ -277,7 +273,6 @@ async fn withdraw_secrets(
     target: &Target,
     names: Vec<String>,
 ) -> Result<Code, Failure> {
-    versions::require(console, FORMAT_0_17, "`secrets withdraw`").await?;
     let changes = SetSecretsRequest { withdraw: names, ..Default::default() };
     let (request, no_change) = send_changes(console, target, changes).await?;
     let (restored, removed) = partition_stored(console, target, &request.withdraw).await?;

@@ -71,9 +71,6 @@ async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
         let table = render_table(&response, &console.screen.options.zone);
         console.screen.print(&table)?;
     }
-    if response.needs_upgrade {
-        console.screen.note("Asset archiving needs a cluster upgrade; run  temps cluster upgrade");
-    }
     Ok(Code::Success)
 }
 

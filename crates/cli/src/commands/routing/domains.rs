@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use temps_core::routing::host;
-use temps_core::version::LIFECYCLE_FORMAT;
 use temps_identity::certificate;
 use temps_project::text_file;
 use temps_wire::client::Api;
@@ -14,7 +13,7 @@ use temps_wire::proto::{
 };
 use temps_wire::wording::responses;
 
-use crate::commands::{Console, versions};
+use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
 use crate::screen::{Table, escape};
@@ -183,9 +182,6 @@ fn certificate_status(domain: &Domain, acme_enabled: bool) -> String {
 }
 
 async fn remove(console: &mut Console, name: String, certificate_only: bool) -> Result<Code, Failure> {
-    if certificate_only {
-        versions::require(console, LIFECYCLE_FORMAT, "removing only the certificate").await?;
-    }
     let request = RemoveDomainRequest { name, certificate_only };
     console.client()?.send(&request, Api::remove_domain).await?;
     if console.screen.is_json() {

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use serde_json::json;
-use temps_core::version::FORMAT_0_18;
+use temps_deploy::versions;
 use temps_wire::client::Api;
 use temps_wire::proto::{self, SetMaintenanceRequest, SetMaintenanceResponse};
 
-use crate::commands::{Console, parse_duration, versions};
+use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::escape;
@@ -51,7 +51,7 @@ pub(in crate::commands) async fn run(
                 Some(0) => return Err(Failure::usage("--retry-after must be at least 1s")),
                 Some(seconds) => u32::try_from(seconds).map_err(Failure::usage)?,
                 // Maintenance mode must work during an upgrade, and older nodes have no default.
-                None if versions::require(console, FORMAT_0_18, "a default").await.is_err() => 60,
+                None if versions::require(&console.client()?, "a default").await.is_err() => 60,
                 None => 0,
             };
             let message = message.unwrap_or_default();

@@ -1,11 +1,11 @@
 //! `temps volumes adopt`: gives an application the data of a volume that is not in use.
 
-use temps_core::version::FORMAT_0_18;
+use temps_deploy::versions;
 use temps_wire::client::Api;
 use temps_wire::proto::{AdoptVolumeRequest, EnvironmentVolumes, ListVolumesResponse};
 use temps_wire::wording::volumes as wording;
 
-use super::{Console, fetch_with_kept, parse_id, task, versions, view};
+use super::{Console, fetch_with_kept, parse_id, task, view};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Owner};
@@ -47,7 +47,7 @@ pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, 
         Failure::other(format!("there is no kept volume v{id}")).help("see  temps volumes list")
     })?;
     if source.set.is_some() || args.into.is_some() {
-        versions::require(console, FORMAT_0_18, "adopting this volume").await?;
+        versions::require(&console.client()?, "adopting this volume").await?;
     }
     let (project, environment) = match args.into.as_deref() {
         Some(into) => into.split_once('/').unwrap_or((into, source.environment)),

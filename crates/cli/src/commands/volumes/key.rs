@@ -1,15 +1,14 @@
 //! Shows and changes the password of the volumes' backups.
 
 use serde_json::json;
-use temps_core::version::FORMAT_0_16;
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     RotateVolumeKeyRequest, ShowVolumeKeyRequest, VolumeKeyStatus, VolumeKeyStatusRequest,
 };
 use temps_wire::wording::volumes as wording;
 
+use super::Console;
 use super::task::POLL_INTERVAL;
-use super::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::ConfirmArgs;
@@ -27,9 +26,6 @@ pub struct RotateArgs {
 }
 
 pub(super) async fn show(console: &mut Console, id: Option<u64>) -> Result<(), Failure> {
-    if id.is_some() {
-        versions::require(console, FORMAT_0_16, "--id").await?;
-    }
     let password = console.client()?.send(&ShowVolumeKeyRequest { id }, Api::show_volume_key).await?.password;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "password": password }))?;
@@ -40,7 +36,6 @@ pub(super) async fn show(console: &mut Console, id: Option<u64>) -> Result<(), F
 }
 
 pub(super) async fn rotate(console: &mut Console, args: RotateArgs) -> Result<Code, Failure> {
-    versions::require(console, FORMAT_0_16, "`temps volumes rotate-key`").await?;
     let client = console.client()?;
     if args.status {
         return report(console, &client.send(&VolumeKeyStatusRequest {}, Api::get_volume_key_status).await?);

@@ -4,7 +4,6 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use temps_core::text;
 use temps_wire::proto::{EnvironmentVolumes, Volume, VolumeBackup, VolumeTask};
-use temps_wire::states::VolumeState;
 use temps_wire::wording::volumes as wording;
 
 use crate::json;
@@ -17,12 +16,6 @@ pub(super) fn subject(set: &EnvironmentVolumes) -> String {
 
 pub(super) fn describe_backup(id: &str, taken_ms: u64, zone: &TimeZone) -> String {
     format!("backup {} ({}, {} old)", escape(id), format_date(taken_ms, zone), age(taken_ms))
-}
-
-/// Returns whether a volume has been replaced. Also checks the volume's state, because servers before 0.16 do
-/// not send the `replaced` flag.
-pub(super) fn is_replaced(volume: &Volume) -> bool {
-    volume.replaced || volume.state() == Some(VolumeState::Replaced)
 }
 
 fn age(time_ms: u64) -> String {
@@ -40,7 +33,7 @@ pub(super) fn volumes_table(sets: &[EnvironmentVolumes]) -> String {
         Table::new(["ID", "PROJECT", "ENVIRONMENT", "NAME", "NODE", "SIZE", "STATE", "LAST BACKUP"]);
     for (set, volume) in sets.iter().flat_map(|set| set.volumes.iter().map(move |volume| (set, volume))) {
         let last_backup = match set.backups.first() {
-            _ if is_replaced(volume) => "-".to_owned(),
+            _ if volume.replaced => "-".to_owned(),
             _ if set.database => "see `temps databases`".to_owned(),
             Some(backup) => format!("{} ago", age(backup.taken_ms)),
             None => "never".to_owned(),

@@ -31,18 +31,13 @@ impl Poller {
                     .strip_prefix(BRANCH_PREFIX)
                     .is_some_and(|name| with_preview.contains(&stored_branch(name)))
         };
-        let can_archive = state.format().has_higher_ref_limits();
-        let (limit, remedy) = if can_archive {
-            (Repository::MAX_LISTED_REFS, "delete some")
-        } else {
-            (Repository::MAX_REFS, "upgrade the cluster to temps 0.17, or delete some")
-        };
+        let limit = Repository::MAX_LISTED_REFS;
         if refs.commits.len() > limit {
             refs.commits
                 .retain(|name, _| needs_record(name) || repository.processed_commits.contains_key(name));
             self.set_problem(
                 Repository::REFS_PROBLEM,
-                Some(&format!("there are more than {limit}, so new ones are ignored; {remedy}")),
+                Some(&format!("there are more than {limit}, so new ones are ignored; delete some")),
             );
             return true;
         }
@@ -53,12 +48,6 @@ impl Poller {
                 && repository.is_last_processed(name, commit) != Some(true)
         };
         let mut skipped: Vec<_> = ordinary.iter().copied().filter(is_new).collect();
-        let handled = |(reference, commit): Ref<'_>, outcome| RepositoryCommand::Handled {
-            project: self.project.clone(),
-            reference: reference.clone(),
-            commit: commit.clone(),
-            outcome,
-        };
         let mut notice = None;
         // Do not deploy newly seen refs if they may be old. That is the case if they were ignored earlier
         // because the repository had too many refs, or if thousands have appeared at once.
@@ -67,20 +56,19 @@ impl Poller {
         if !were_ignored && skipped.len() <= Repository::MAX_REFS {
             skipped.clear();
         } else if !repository.awaits_first_listing()
-            && let Some(&last) = skipped.last()
+            && let Some(&(reference, commit)) = skipped.last()
         {
             let reason =
                 format!("{} refs of unknown age were found at once, and none was deployed", skipped.len());
-            notice = Some(handled(last, CommitOutcome::NotDeployed { reason }));
+            notice = Some(RepositoryCommand::Handled {
+                project: self.project.clone(),
+                reference: reference.clone(),
+                commit: commit.clone(),
+                outcome: CommitOutcome::NotDeployed { reason },
+            });
         }
-        let mut changes = Vec::new();
-        if can_archive {
-            skipped.extend(excess_records(repository, &ordinary));
-            changes.extend(archive(&self.project, repository, refs, &skipped));
-        } else {
-            changes.extend(skipped.into_iter().map(|skipped| handled(skipped, CommitOutcome::Preexisting)));
-        }
-        for change in changes.into_iter().chain(notice) {
+        skipped.extend(excess_records(repository, &ordinary));
+        for change in archive(&self.project, repository, refs, &skipped).into_iter().chain(notice) {
             if !self.propose(change).await {
                 return false;
             }

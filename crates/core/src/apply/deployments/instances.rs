@@ -90,7 +90,7 @@ impl ApplyContext<'_> {
         };
         instance.desired = DesiredState::Drain;
         instance.withdrawn = Some(index);
-        instance.withdrawn_at = Some(self.state.clock).filter(|_| self.format.records_drain_times());
+        instance.withdrawn_at = self.format.records_drain_times().then_some(self.state.clock);
         instance.decisions.withdrawn = decision;
         self.raise_drain_timeout(id);
         self.set_drain_deadline(id, WITHDRAWAL_TIMEOUT);
@@ -173,7 +173,7 @@ impl ApplyContext<'_> {
         };
         instance.desired = DesiredState::Stop;
         instance.withdrawn.get_or_insert(index);
-        instance.stopped_at = Some(self.state.clock).filter(|_| self.format.records_drain_times());
+        instance.stopped_at = self.format.records_drain_times().then_some(self.state.clock);
         instance.decisions.stopped = decision;
     }
 }

@@ -197,11 +197,6 @@ fn previews_that_inherit<'a>(
     project.into_iter().flat_map(|project| state.environments_of(project.id)).filter(|e| e.preview.is_some())
 }
 
-/// Returns whether a change revokes the old values of a secret that previews have inherited.
-pub(crate) fn retires_inherited_secret(state: &ClusterState, change: &SecretsChange) -> bool {
-    !change.retire.is_empty() && previews_that_inherit(state, change).next().is_some()
-}
-
 /// Returns whether any of the release's build secrets has changed since the build.
 pub(crate) fn has_stale_build_secrets(state: &ClusterState, release: &Release) -> bool {
     let Source::Build { options, .. } = &release.source else { return false };

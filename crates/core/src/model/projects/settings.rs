@@ -59,7 +59,7 @@ pub enum Value {
 // Each row has the variant name, the key in `temps.toml`, the log format that introduced it, the value syntax,
 // an optional `[min, max]` range, the `Spec` field, and a description.
 macro_rules! settings {
-    ($($name:ident $key:literal $format:ident $kind:ident $([$min:expr, $max:expr])? $section:ident.$field:ident $description:literal;)*) => {
+    ($($name:ident $key:literal $kind:ident $([$min:expr, $max:expr])? $section:ident.$field:ident $description:literal;)*) => {
         /// A configurable setting, identified by its key in `temps.toml`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Setting {
@@ -88,12 +88,6 @@ macro_rules! settings {
                 match self { $(Setting::$name => Kind::$kind),* }
             }
 
-            /// Returns the log format that introduced the setting.
-            #[must_use]
-            pub fn log_format(self) -> u16 {
-                match self { $(Setting::$name => crate::version::$format),* }
-            }
-
             /// Returns the minimum and maximum value.
             fn limits(self) -> [u64; 2] {
                 match self { $(Setting::$name => [$([$min, $max],)? [0, UNLIMITED]][0]),* }
@@ -115,34 +109,34 @@ macro_rules! settings {
 
 // New rows go last, because released versions list the settings in this order.
 settings! {
-    HealthPath "health.path" FIRST_FORMAT Path health.path "Request path for health checks.";
-    HealthInterval "health.interval" FIRST_FORMAT Duration [1, UNLIMITED] health.interval "Interval between health checks of an instance.";
-    HealthTimeout "health.timeout" FIRST_FORMAT Duration [1, MAX_HEALTH_TIMEOUT] health.timeout "Maximum time to wait for a health check response.";
-    HealthyThreshold "health.healthy_threshold" FIRST_FORMAT Number [1, UNLIMITED] health.healthy_threshold "Consecutive successful health checks before an instance is marked ready.";
-    UnhealthyThreshold "health.unhealthy_threshold" FIRST_FORMAT Number [1, UNLIMITED] health.unhealthy_threshold "Consecutive failed health checks before an instance is marked unready.";
-    StartPeriod "health.start_period" FIRST_FORMAT Duration health.start_period "Time after an instance starts during which failed checks are ignored.";
-    Expect "health.expect" FIRST_FORMAT Status health.expect "The only HTTP status that counts as healthy.";
-    HealthHost "health.host" FIRST_FORMAT Host health.host "Host header for health checks; defaults to the first domain.";
-    Strategy "deploy.strategy" FIRST_FORMAT Strategy deploy.strategy "How a new release replaces the old one: rolling, blue_green, canary or recreate.";
-    MaxSurge "deploy.max_surge" FIRST_FORMAT Number [0, MAX_SURGE_OR_UNAVAILABLE] deploy.max_surge "Maximum number of instances above the desired count during a rollout.";
-    MaxUnavailable "deploy.max_unavailable" FIRST_FORMAT Number [0, MAX_SURGE_OR_UNAVAILABLE] deploy.max_unavailable "Maximum number of desired instances that may be unavailable during a rollout.";
-    DrainTimeout "deploy.drain_timeout" FIRST_FORMAT Duration deploy.drain_timeout "Maximum time for a draining instance to finish its in-flight requests or current job.";
-    StopGrace "deploy.stop_grace" FIRST_FORMAT Duration deploy.stop_grace "Time between the stop signal and the kill.";
-    Deadline "deploy.deadline" FIRST_FORMAT Duration [1, UNLIMITED] deploy.deadline "Maximum time that a deployment waits for the next instance to become healthy.";
-    Watch "rollback.watch" FIRST_FORMAT Duration rollback.watch "How long a release is watched after all instances were replaced.";
-    ErrorRateFactor "rollback.error_rate_factor" FIRST_FORMAT Number [2, UNLIMITED] rollback.error_rate_factor "Roll back if the error rate is this many times that of the previous release.";
-    ErrorRateFloor "rollback.error_rate_floor" FIRST_FORMAT Percent rollback.error_rate_floor "Minimum error rate that can trigger a rollback.";
-    LatencyFloor "rollback.latency_floor" FIRST_FORMAT Duration rollback.latency_floor "A slow release is rolled back only if its median latency reaches this value.";
-    MinRequests "rollback.min_requests" FIRST_FORMAT Number rollback.min_requests "Minimum number of requests to a release before its traffic is analyzed.";
-    CrashLimit "rollback.crash_limit" FIRST_FORMAT Number [1, UNLIMITED] rollback.crash_limit "Roll back after this many crashes of previously healthy instances.";
-    Keep "rollback.keep" FIRST_FORMAT Number [1, UNLIMITED] rollback.keep "Number of successful deployments retained for rollback.";
-    Warm "rollback.warm" FIRST_FORMAT Flag rollback.warm "Whether old instances keep running until the watch period ends, for an instant rollback.";
-    NotFoundLimit "rollback.not_found_limit" ASSETS_FORMAT Percent rollback.not_found_limit "Maximum share of requests that may get a 404 on paths that the previous release served. A value of 100% disables this check.";
-    ArchiveAssets "assets.archive" ASSETS_FORMAT Flag assets.archive "Whether content-hashed files are still served after their release is replaced.";
-    KeepAssets "assets.keep" ASSETS_FORMAT Retention [1, MAX_RETENTION] assets.keep "How long content-hashed files are served after their release is replaced.";
-    StartInterval "health.start_interval" TIMINGS_FORMAT Duration [1, UNLIMITED] health.start_interval "Interval between the checks of a starting instance whose release has already been healthy.";
-    OverlapDrains "deploy.overlap_drains" FORMAT_0_16 Flag deploy.overlap_drains "Whether a rollout goes on while replaced instances are still draining, if memory allows.";
-    OnWorkerErrors "rollback.on_worker_errors" FORMAT_0_16 Flag rollback.on_worker_errors "Whether a jump in the error lines of a worker causes a rollback, and not only a warning.";
+    HealthPath "health.path" Path health.path "Request path for health checks.";
+    HealthInterval "health.interval" Duration [1, UNLIMITED] health.interval "Interval between health checks of an instance.";
+    HealthTimeout "health.timeout" Duration [1, MAX_HEALTH_TIMEOUT] health.timeout "Maximum time to wait for a health check response.";
+    HealthyThreshold "health.healthy_threshold" Number [1, UNLIMITED] health.healthy_threshold "Consecutive successful health checks before an instance is marked ready.";
+    UnhealthyThreshold "health.unhealthy_threshold" Number [1, UNLIMITED] health.unhealthy_threshold "Consecutive failed health checks before an instance is marked unready.";
+    StartPeriod "health.start_period" Duration health.start_period "Time after an instance starts during which failed checks are ignored.";
+    Expect "health.expect" Status health.expect "The only HTTP status that counts as healthy.";
+    HealthHost "health.host" Host health.host "Host header for health checks; defaults to the first domain.";
+    Strategy "deploy.strategy" Strategy deploy.strategy "How a new release replaces the old one: rolling, blue_green, canary or recreate.";
+    MaxSurge "deploy.max_surge" Number [0, MAX_SURGE_OR_UNAVAILABLE] deploy.max_surge "Maximum number of instances above the desired count during a rollout.";
+    MaxUnavailable "deploy.max_unavailable" Number [0, MAX_SURGE_OR_UNAVAILABLE] deploy.max_unavailable "Maximum number of desired instances that may be unavailable during a rollout.";
+    DrainTimeout "deploy.drain_timeout" Duration deploy.drain_timeout "Maximum time for a draining instance to finish its in-flight requests or current job.";
+    StopGrace "deploy.stop_grace" Duration deploy.stop_grace "Time between the stop signal and the kill.";
+    Deadline "deploy.deadline" Duration [1, UNLIMITED] deploy.deadline "Maximum time that a deployment waits for the next instance to become healthy.";
+    Watch "rollback.watch" Duration rollback.watch "How long a release is watched after all instances were replaced.";
+    ErrorRateFactor "rollback.error_rate_factor" Number [2, UNLIMITED] rollback.error_rate_factor "Roll back if the error rate is this many times that of the previous release.";
+    ErrorRateFloor "rollback.error_rate_floor" Percent rollback.error_rate_floor "Minimum error rate that can trigger a rollback.";
+    LatencyFloor "rollback.latency_floor" Duration rollback.latency_floor "A slow release is rolled back only if its median latency reaches this value.";
+    MinRequests "rollback.min_requests" Number rollback.min_requests "Minimum number of requests to a release before its traffic is analyzed.";
+    CrashLimit "rollback.crash_limit" Number [1, UNLIMITED] rollback.crash_limit "Roll back after this many crashes of previously healthy instances.";
+    Keep "rollback.keep" Number [1, UNLIMITED] rollback.keep "Number of successful deployments retained for rollback.";
+    Warm "rollback.warm" Flag rollback.warm "Whether old instances keep running until the watch period ends, for an instant rollback.";
+    NotFoundLimit "rollback.not_found_limit" Percent rollback.not_found_limit "Maximum share of requests that may get a 404 on paths that the previous release served. A value of 100% disables this check.";
+    ArchiveAssets "assets.archive" Flag assets.archive "Whether content-hashed files are still served after their release is replaced.";
+    KeepAssets "assets.keep" Retention [1, MAX_RETENTION] assets.keep "How long content-hashed files are served after their release is replaced.";
+    StartInterval "health.start_interval" Duration [1, UNLIMITED] health.start_interval "Interval between the checks of a starting instance whose release has already been healthy.";
+    OverlapDrains "deploy.overlap_drains" Flag deploy.overlap_drains "Whether a rollout goes on while replaced instances are still draining, if memory allows.";
+    OnWorkerErrors "rollback.on_worker_errors" Flag rollback.on_worker_errors "Whether a jump in the error lines of a worker causes a rollback, and not only a warning.";
 }
 
 impl Setting {

@@ -66,7 +66,6 @@ fn image_keeps_its_age_until_it_is_rebuilt() {
     let mut source = build_source('a');
     let Source::Build { options, .. } = &mut source else { panic!() };
     options.rebuild = true;
-    assert_eq!(crate::version::newest_feature(&source, &web_spec(1)).format, crate::version::FORMAT_0_17);
     assert_eq!(build(&mut cluster, source, '3'), built_at(&cluster));
 }
 

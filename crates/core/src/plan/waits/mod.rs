@@ -63,9 +63,6 @@ fn complete(state: &ClusterState, now: Millis, plan: &mut Plan) -> Vec<Wait> {
 
 /// Plans the actions that update the stored wait records to match the current waits.
 pub(super) fn plan_records(state: &ClusterState, now: Millis, plan: &mut Plan) {
-    if !state.format().has_verdicts() {
-        return;
-    }
     nodes::add_waits(state, now, plan);
     let waits = complete(state, now, plan);
     let mut subjects: BTreeMap<_, _> = state.waits.iter().map(|(subject, _)| (subject, None)).collect();

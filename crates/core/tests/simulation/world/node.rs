@@ -211,7 +211,7 @@ impl VirtualNode {
         conditions: &Conditions,
         now: Millis,
     ) -> Option<Observation> {
-        let (instance, warm_up) = (task.instance.id, task.archive.as_ref()?.warm_up?);
+        let (instance, warm_up) = (task.instance.id, task.archive.as_ref()?.warm_up);
         let is_broken = conditions.error_rate(task) >= 1.0;
         if is_broken && now < *self.home_page_errors.entry(instance).or_insert(now) + warm_up {
             return None;

@@ -16,8 +16,6 @@ from ..contract import ImportOptions, PostgresCopy
 from ..node import Json, fetch_instructions
 from ..processes import EXIT_WITH_PARENT, EXPECTED_ERRORS, VOLUME, Failure, background, log
 
-# The Temps 0.15 client sends these bytes after the dump. If they are missing, the connection broke and the dump is incomplete.
-END_OF_DUMP = b"\0end of the dump\0"
 CHUNK_BYTES = 1 << 20
 PROGRESS_SECONDS = 5
 OTHER_DISKS_SECONDS = 1
@@ -41,16 +39,6 @@ def read_chunks() -> Iterator[bytes]:
             raise Failure("the upload was interrupted")
         yield sys.stdin.buffer.read(int(length))
     exit_on_disconnect()
-
-
-def read_until_end_mark() -> Iterator[bytes]:
-    tail = b""
-    while chunk := sys.stdin.buffer.read(CHUNK_BYTES):
-        content = tail + chunk
-        tail = content[-len(END_OF_DUMP) :]
-        yield content[: -len(END_OF_DUMP)]
-    if tail != END_OF_DUMP:
-        raise Failure("the upload was interrupted")
 
 
 def exit_on_disconnect() -> None:

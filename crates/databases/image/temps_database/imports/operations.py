@@ -196,8 +196,6 @@ def _without_upload(operation: Callable[[ImportOptions], None]) -> Callable[[], 
 
 
 COMMANDS: dict[str, Callable[[], None]] = {
-    # The command that a Temps 0.15 client runs. That client sends no options, and ignores progress reports.
-    "import": lambda: import_file({}, client.read_until_end_mark()),
     "import-file": lambda: import_file(client.read_options(), client.read_chunks()),
     "import-url": _without_upload(import_url),
     "import-status": _without_upload(show_status),

@@ -57,10 +57,7 @@ class Rehearsals:
         if request["stage"] == "judge":
             self._current.should_judge = True
         if self._current.result:
-            report = _shorten({"id": request["id"], **self._current.result})
-            if not instructions.get("accepts_revision"):
-                report.pop("missed_rows", None)
-            self._node.report("rehearsal", report)
+            self._node.report("rehearsal", _shorten({"id": request["id"], **self._current.result}))
 
 
 class Rehearsal:

@@ -39,7 +39,6 @@ pub(crate) struct Rules {
     /// The `name=value` of the cookie that stands in for the password, if there is one.
     cookie: Option<String>,
     allows_preflight: bool,
-    pub(super) is_preview: bool,
     /// Hash of the rules, identical on every edge.
     pub(super) fingerprint: HeaderValue,
 }
@@ -88,7 +87,6 @@ impl Rules {
                 .map(|hash| login_cookie(hash, route)),
             login_hash: hash,
             allows_preflight: route.options.allow_preflight,
-            is_preview: route.options.preview,
             fingerprint: HeaderValue::try_from(&sha256_hex(fingerprint_input.as_bytes())[..32])
                 .expect("a hex string is a valid header value"),
         }

@@ -123,7 +123,7 @@ fn property<'a>(tree: &'a Tree, file: &str, key: &str) -> Option<&'a str> {
 fn gradle_version(project: &Project<'_>) -> Option<(u32, u32)> {
     let url = property(project.tree, "gradle/wrapper/gradle-wrapper.properties", "distributionUrl")?;
     let mut numbers = url.rsplit_once("/gradle-")?.1.split(['.', '-']).map(|part| part.parse().ok());
-    Some((numbers.next()??, numbers.next()??)).filter(|_| project.tool == Tool::Gradle)
+    (project.tool == Tool::Gradle).then_some((numbers.next()??, numbers.next()??))
 }
 
 /// Returns the major Java version and the place that declares it.

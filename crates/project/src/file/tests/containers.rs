@@ -1,7 +1,6 @@
 //! Tests for container and build settings.
 
-use temps_core::model::{NodeId, Order, Placement, ProcessSpec, ReleaseCommand, Source};
-use temps_core::version;
+use temps_core::model::{Order, Placement, ProcessSpec, ReleaseCommand};
 
 use super::{WEB_SECTION, assert_error_line, parse_error, parse_ok};
 use crate::file::{BuildRules, Builder, FileView, Language, ProjectFile};
@@ -96,12 +95,10 @@ fn parses_container_settings() {
 }
 
 #[test]
-fn keep_entrypoint_needs_a_new_log_format_and_round_trips() {
-    let source = Source::Image { reference: "tool:1".to_owned(), id: String::new(), node: NodeId(1) };
+fn keep_entrypoint_round_trips() {
     for section in ["processes.web", "release"] {
         let file =
             parse_ok(&format!("[{section}]\ncommand = 'serve'\nkeep_entrypoint = true\n"), "production");
-        assert_eq!(version::newest_feature(&source, &file.spec).format, version::REFS_FORMAT, "{section}");
         assert_eq!(
             parse_ok(&toml::to_string(&FileView::new("my-app", &file)).unwrap(), "production").spec,
             file.spec

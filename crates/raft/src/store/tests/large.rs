@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorageExt;
-use temps_core::version::SECRETS_FORMAT;
 
 use super::super::disk::PENDING_SST_FILE;
 use super::super::snapshot::MAX_WAL_SNAPSHOT_BYTES;
@@ -36,7 +35,6 @@ async fn large_and_small_snapshots_replace_each_other_without_log_loss() {
     ]) {
         let (disk, _) = open(&path, 1).unwrap();
         let snapshots = SnapshotStore::new(Arc::clone(&disk));
-        snapshots.encrypt_if_supported(SECRETS_FORMAT).unwrap();
         let mut log = LogStore::load(disk).unwrap();
         let meta = SnapshotMeta { last_log_id: Some(log_id(1, 2 * round)), ..SnapshotMeta::default() };
         let data = CANARY.repeat(length / CANARY.len());

@@ -168,10 +168,9 @@ fn is_near_outage(exit_time: Option<Timestamp>, outages: &[Outage]) -> bool {
     outages.iter().any(|outage| {
         let start = outage.start.checked_sub(OUTAGE_MARGINS.0).unwrap_or(SystemTime::UNIX_EPOCH);
         let end = outage.end.and_then(|end| end.checked_add(OUTAGE_MARGINS.1));
-        exit_time.is_none_or(|finished_at| {
-            let finished_at = SystemTime::from(finished_at);
-            start <= finished_at && end.is_none_or(|end| finished_at <= end)
-        })
+        exit_time
+            .and_then(|time| SystemTime::try_from(time).ok())
+            .is_none_or(|finished_at| start <= finished_at && end.is_none_or(|end| finished_at <= end))
     })
 }
 

@@ -42,7 +42,7 @@ fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str
             protects_containers |= runs_containers;
         } else if runs_containers {
             // Count every state other than `ON` as unprotected. That includes nodes whose operator has masked
-            // the firewall service, and nodes older than version 0.16.
+            // the firewall service.
             unprotected.push(name);
             exposed.extend((state == firewall::OFF).then_some(name));
         }
@@ -51,7 +51,7 @@ fn firewall_findings<'a>(nodes: impl IntoIterator<Item = (&'a str, bool, &'a str
     if protects_containers && !unprotected.is_empty() {
         check.add_warning(
             format!("{summary} but not on {}, so an application that uses an instance role or a service on its machine can fail when it moves", unprotected.join(", ")),
-            "run temps-firewall on all nodes with the same /etc/temps/firewall.conf (it needs version 0.16), or on none: `systemctl disable --now temps-firewall && systemctl mask temps-firewall`",
+            "run temps-firewall on all nodes with the same /etc/temps/firewall.conf, or on none: `systemctl disable --now temps-firewall && systemctl mask temps-firewall`",
         );
     }
     if !exposed.is_empty() {

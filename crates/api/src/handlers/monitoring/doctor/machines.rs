@@ -77,10 +77,6 @@ pub(super) fn check_ports(reports: &[NodeReport<'_>], local_name: &str) -> Vec<D
         }
         match response {
             _ if is_blocked => {}
-            Err(tonic::Code::Unimplemented) => check.add_warning(
-                format!("{name} runs a version that does not support the port check"),
-                "upgrade that node",
-            ),
             Err(_) => check.add_problem(
                 format!("{name} does not respond to requests from {local_name}"),
                 "see `journalctl -u temps` on that node",

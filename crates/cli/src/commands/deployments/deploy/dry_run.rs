@@ -28,13 +28,9 @@ pub(super) async fn run(
     args: &DeployArgs,
 ) -> Result<Code, Failure> {
     confirmation::warn_about_project_file(&mut console.screen, job);
+    job.file.apply_overload_defaults();
     let summary = match &job.image {
-        Some(reference) => {
-            let summary = describe_image(console, reference).await?;
-            let client = console.client().ok().filter(|_| summary.source.is_some());
-            job.apply_defaults(client.as_ref()).await?;
-            summary
-        }
+        Some(reference) => describe_image(console, reference).await?,
         None => describe_directory(console, job).await?,
     };
     let plan = match &summary.source {
@@ -175,7 +171,6 @@ async fn describe_directory(console: &mut Console, job: &mut DeployJob) -> Resul
     });
     // Skip further requests if the cluster did not respond.
     let client = console.client().ok().filter(|_| runtimes != AvailableRuntimes::Unknown);
-    job.apply_defaults(client.as_ref()).await?;
     let build_plan = job.build_plan(runtimes)?;
     let unmet_needs =
         warnings::warn_before_build(&mut console.screen, client.as_ref(), job, &build_plan).await;

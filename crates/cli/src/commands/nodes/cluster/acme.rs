@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use serde_json::json;
-use temps_core::version::{FORMAT_0_18, LIFECYCLE_FORMAT, PREVIEWS_FORMAT};
+use temps_deploy::versions;
 use temps_wire::client::Api;
 use temps_wire::proto::{Acme, AcmeDns, ListDomainsRequest, SetAcmeRequest};
 use temps_wire::wording::acme::{LETS_ENCRYPT_URL, describe, is_empty};
 
+use crate::commands::Console;
 use crate::commands::nodes::addresses;
 use crate::commands::routing::domains;
-use crate::commands::{Console, versions};
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::escape;
@@ -116,11 +116,7 @@ async fn change(console: &mut Console, mut request: SetAcmeRequest) -> Result<()
         return Ok(());
     }
     if is_on {
-        versions::require(console, FORMAT_0_18, "changing some of the ACME settings").await?;
-    } else if request.dns.is_some() {
-        versions::require(console, PREVIEWS_FORMAT, "DNS validation").await?;
-    } else if !request.external_id.is_empty() || !request.profile.is_empty() {
-        versions::require(console, LIFECYCLE_FORMAT, "--eab-kid or --profile").await?;
+        versions::require(&console.client()?, "changing some of the ACME settings").await?;
     }
     console.client()?.send(&request, Api::set_acme).await?;
     Ok(())

@@ -13,7 +13,7 @@ use crate::settings::ConfirmArgs;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Existing addresses keep working until you forget their domain. Nothing is restarted. After a change, the nodes cannot go back to a version before 0.16.\n\n\
+    after_help = "Existing addresses keep working until you forget their domain. Nothing is restarted.\n\n\
     Examples:\n  temps cluster domain apps.example.com\n  temps cluster domain --forget old.example.com"
 )]
 pub struct DomainArgs {

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 
 use semver::Version;
 use sha2::{Digest, Sha256};
+use temps_core::version::LogFormat;
 use temps_project::text_file;
 use tokio::process::Command;
 
@@ -101,6 +102,12 @@ impl Packages {
             signer,
             ..Self::default()
         };
+        if !LogFormat::of_program(&packages.version).can_run() {
+            problems.add(format!(
+                "this client installs Temps 0.17 or newer, not {}; name newer packages with --from",
+                packages.version
+            ));
+        }
         // Skip machines without dpkg, which report no architecture. Other checks reject them.
         for architecture in
             machines.iter().map(|machine| &machine.system.architecture).filter(|name| !name.is_empty())

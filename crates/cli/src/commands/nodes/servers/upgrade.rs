@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use temps_core::version::supported_by;
-use temps_wire::client::Client;
-use temps_wire::proto::Node;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::{ListDatabasesRequest, Node};
 use temps_wire::states::CopyRole;
 
 use self::inspection::Member;
@@ -124,7 +124,8 @@ async fn upgrade(console: &mut Console, args: UpgradeArgs) -> Result<Code, Failu
 /// node first. A primary stops accepting writes if the Temps server on its node stays down.
 async fn sort(members: &mut [&Member], cluster: &Client) -> Result<(), Failure> {
     let status = api::status(cluster).await?;
-    let copies = health::databases(cluster, &status).await?.into_iter().flat_map(|database| database.copies);
+    let databases = cluster.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases;
+    let copies = databases.into_iter().flat_map(|database| database.copies);
     let primaries: Vec<_> =
         copies.filter(|copy| copy.role() == Some(CopyRole::Primary)).map(|copy| copy.node).collect();
     members.sort_by_key(|Member { machine, node, .. }| {

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use temps_core::pushed_refs::{self, BRANCH_PREFIX, DEFAULT_BRANCHES, LISTING_STREAM, ListedRef, RefListing};
-use temps_deploy::previews;
+use temps_core::pushed_refs::{BRANCH_PREFIX, DEFAULT_BRANCHES, LISTING_STREAM, ListedRef, RefListing};
 use temps_project::git::{self, ObjectFormat};
 use temps_wire::client::{Api, ClientError};
-use temps_wire::proto::{CommandInput, CommandOutput, StartCommand};
+use temps_wire::proto::StartCommand;
 
 use super::MAX_ATTEMPTS;
 use crate::commands::Console;
@@ -21,8 +20,6 @@ pub(super) struct RemoteRefs {
     /// The refs whose hash only the helper checks.
     hidden: BTreeSet<String>,
     format: ObjectFormat,
-    /// Whether the cluster records refs. If not, some nodes may ignore deletions.
-    pub(super) is_recorded: bool,
 }
 
 impl RemoteRefs {
@@ -32,7 +29,7 @@ impl RemoteRefs {
         let first_format = || hashes.values().flatten().next().map(|hash| ObjectFormat::of_hash(hash));
         let format = local_format().or_else(first_format).unwrap_or_default();
         hashes.retain(|_, hash| hash.as_ref().is_some_and(|hash| ObjectFormat::of_hash(hash) == format));
-        Self { hashes, hidden: BTreeSet::new(), format, is_recorded: listing.is_recorded }
+        Self { hashes, hidden: BTreeSet::new(), format }
     }
 
     /// Lists the refs for `git push`. Leaves out a branch's hash where it would stop a push that must deploy.
@@ -53,7 +50,7 @@ impl RemoteRefs {
             }
         };
         let is_detached = is_detached();
-        let mut refs = Self { format, is_recorded: listing.is_recorded, ..Self::default() };
+        let mut refs = Self { format, ..Self::default() };
         for (name, ListedRef { hash, is_redeployable }) in listing.refs {
             let hash = hash
                 .filter(|hash| ObjectFormat::of_hash(hash) == format)
@@ -139,22 +136,11 @@ pub(super) async fn request_listing(
     let (mut attempts, rpc) = (0, |mut api: Api, input| async move { api.push(input).await });
     loop {
         attempts += 1;
-        let (mut responses, input_tx) = open_stream(&client, start.clone(), rpc).await?;
+        let (mut responses, _input_tx) = open_stream(&client, start.clone(), rpc).await?;
         let mut json = Vec::new();
         let error = loop {
             match responses.message().await {
                 Ok(Some(output)) if output.stream == LISTING_STREAM => json.extend_from_slice(&output.text),
-                // A node before version 0.11 begins to receive a push instead.
-                Ok(Some(CommandOutput { exit_code: None, .. })) => {
-                    // End that push with git's flush packet, or the node would make the real one wait for it.
-                    let flush = CommandInput { typed: b"0000".to_vec().into(), ..CommandInput::default() };
-                    if input_tx.send(flush).await.is_ok() {
-                        while let Ok(Some(CommandOutput { exit_code: None, .. })) = responses.message().await
-                        {
-                        }
-                    }
-                    return list_names(console, &start.project).await;
-                }
                 Ok(_) => {
                     return serde_json::from_slice(&json).map_err(|error| {
                         Failure::other(format!("cannot read the node's list of refs: {error}"))
@@ -167,18 +153,6 @@ pub(super) async fn request_listing(
             return Err(error.into());
         }
     }
-}
-
-/// Lists the branches that can be known without the node's help: those of previews, and the default branches.
-async fn list_names(console: &Console, project: &str) -> Result<RefListing, Failure> {
-    let previews = previews::branch_previews(&console.client()?, project).await.unwrap_or_default();
-    // With a branch checked out, git resolves `HEAD:main` by itself.
-    let is_detached = is_detached();
-    let defaults = DEFAULT_BRANCHES.into_iter().filter(|_| is_detached);
-    let branches = previews.iter().map(|preview| preview.branch.as_str()).chain(defaults);
-    let names = branches.map(|branch| format!("{BRANCH_PREFIX}{branch}"));
-    let refs = names.filter(|name| pushed_refs::is_valid_name(name)).map(|name| (name, ListedRef::default()));
-    Ok(RefListing { is_recorded: false, refs: refs.collect() })
 }
 
 fn is_detached() -> bool {

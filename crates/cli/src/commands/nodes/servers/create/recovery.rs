@@ -6,7 +6,6 @@ mod saved_packages;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use semver::Version;
 use temps_bucket::{Location, ObjectStore};
 use temps_core::model::BackupTarget;
 use temps_identity::recovery::RecoverySecret;
@@ -23,10 +22,6 @@ use crate::commands::nodes::servers::packages::{Package, PackageArgs, Packages};
 use crate::commands::nodes::servers::ssh::Ssh;
 use crate::exit::Failure;
 use crate::screen::escape;
-
-/// The first Temps version that verifies which cluster wrote a backup. Earlier versions would accept another
-/// cluster's backup.
-const FIRST_VERIFYING_VERSION: (u64, u64) = (0, 17);
 
 pub(super) struct Recovery {
     key: RecoverySecret,
@@ -111,16 +106,7 @@ impl Recovery {
                 }
             }
         }
-        let packages = Packages::load(console, args, version, machines, problems).await;
-        let is_too_old =
-            packages.version.parse::<Version>().is_ok_and(|v| (v.major, v.minor) < FIRST_VERIFYING_VERSION);
-        if version.is_none() && is_too_old {
-            problems.add(format!(
-                "Temps {} does not check which cluster wrote a backup; name newer packages with --from, which recover its backups too",
-                packages.version
-            ));
-        }
-        packages
+        Packages::load(console, args, version, machines, problems).await
     }
 
     /// Starts or resumes the recovery, and returns whether it is complete.

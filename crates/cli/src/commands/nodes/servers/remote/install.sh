@@ -157,15 +157,13 @@ recover() {
     [ -z "$2" ] || flags+=(--secret-key-file "$keys/secret")
     # Hide the closing instructions, because the client itself logs in and joins the other machines.
     TEMPS_RECOVER_DETAILED_EXIT_CODE=true /usr/bin/temps recover --key-file "$keys/recovery" "${flags[@]}" 2>&1 |
-        tee /run/temps-setup/recovery |
         grep --line-buffered -vE '^(To log in:|The cluster is back|$)' | send_each progress
     status=${PIPESTATUS[0]}
     rm -r "$keys"
-    # Exit code 9 means that the cluster runs, but something is missing. Version 0.16 instead prints
-    # frozen::RECOVERY_INCOMPLETE and exits with 1.
+    # Exit code 9 means that the cluster runs, but something is missing.
     if [ "$status" -eq 0 ]; then
         send recovery complete
-    elif [ "$status" -ne 9 ] && ! grep -q 'not everything is back' /run/temps-setup/recovery; then
+    elif [ "$status" -ne 9 ]; then
         fail 'the recovery has failed, for the reason above'
     fi
 }

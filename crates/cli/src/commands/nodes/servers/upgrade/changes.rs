@@ -8,15 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use temps_core::databases::IN_CLUSTER;
 use temps_core::version::LogFormat;
-use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     BackupPlace, Database, EnvironmentStatus, EnvironmentVolumes, GetDefaultsRequest, GetDefaultsResponse,
-    ListBackupPlacesRequest, ListBackupPlacesResponse, ListVolumesRequest, StatusRequest,
+    ListBackupPlacesRequest, ListBackupPlacesResponse, ListDatabasesRequest, ListVolumesRequest,
+    StatusRequest,
 };
 
-use super::health;
 use super::inspection::Member;
-use crate::commands::nodes::servers::api;
 use crate::exit::Failure;
 use crate::screen::escape;
 
@@ -77,28 +76,18 @@ impl Changes {
     }
 
     async fn add_from_cluster(&mut self, cluster: &Client) -> Result<(), Failure> {
-        let status = api::status(cluster).await?;
-        let format = LogFormat(u16::try_from(status.version).unwrap_or(u16::MAX));
         for environment in cluster.send(&StatusRequest::default(), Api::status).await?.environments {
             let request = GetDefaultsRequest {
                 project: environment.project.clone(),
                 environment: environment.environment.clone(),
                 preview: environment.preview,
             };
-            let defaults = match cluster.send(&request, Api::get_defaults).await {
-                // Nodes before 0.16 lack this call, and all of the later defaults.
-                Err(ClientError::Unsupported { .. }) => {
-                    GetDefaultsResponse { legacy: !format.is_newer_than_0_7(), ..Default::default() }
-                }
-                result => result?,
-            };
-            self.add_defaults(&environment, defaults);
+            self.add_defaults(&environment, cluster.send(&request, Api::get_defaults).await?);
         }
-        if format.has_volume_records() {
-            let volumes = cluster.send(&ListVolumesRequest::default(), Api::list_volumes).await?.environments;
-            let backups = cluster.send(&ListBackupPlacesRequest {}, Api::list_backup_places).await?;
-            self.add_backups(&backups, &volumes, &health::databases(cluster, &status).await?);
-        }
+        let volumes = cluster.send(&ListVolumesRequest::default(), Api::list_volumes).await?.environments;
+        let backups = cluster.send(&ListBackupPlacesRequest {}, Api::list_backup_places).await?;
+        let databases = cluster.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases;
+        self.add_backups(&backups, &volumes, &databases);
         Ok(())
     }
 

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use temps_core::problems::ProblemKind;
-use temps_core::version::LogFormat;
 use temps_wire::client::{Api, Client};
-use temps_wire::conditions;
 use temps_wire::proto::{
-    ClusterStatusResponse, Database, EnvironmentStatus, ListDatabasesRequest, Node, StatusRequest,
+    ClusterStatusResponse, EnvironmentStatus, ListDatabasesRequest, Node, StatusRequest,
 };
 use temps_wire::states::{DatabaseState, NodeState, Standing};
 
@@ -21,15 +19,13 @@ const MAX_PAGES: usize = 10;
 /// Returns the faults that block an upgrade. Each key names what is affected, such as a database, and its
 /// value describes the fault.
 pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>, Failure> {
-    let (status, mut faults) = (api::status(cluster).await?, BTreeMap::new());
-    // Check the quorum flag directly. The filter on problem kinds below would miss a lost quorum on nodes
-    // before 0.17, which report it without a `kind`.
-    if !status.quorum {
+    let mut faults = BTreeMap::new();
+    if !api::status(cluster).await?.quorum {
         faults.insert("the cluster".to_owned(), "the cluster has no quorum".to_owned());
     }
     // Check the databases and their copies (primary and standbys) directly. The cluster reports no problem
     // for a database while it is being changed, even if no standby could take over.
-    for database in databases(cluster, &status).await? {
+    for database in cluster.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases {
         let subject = format!("the database {}", database.name);
         for copy in database.copies.iter().filter(|copy| !copy.is_healthy()) {
             let subject = format!("{} of {subject}", copy.name);
@@ -39,20 +35,10 @@ pub(crate) async fn faults(cluster: &Client) -> Result<BTreeMap<String, String>,
             faults.insert(subject.clone(), format!("{subject} is {}", database.state));
         }
     }
-    let conditions = conditions::of_status(&cluster.send(&StatusRequest::default(), Api::status).await?);
+    let conditions = cluster.send(&StatusRequest::default(), Api::status).await?.conditions;
     let blocking = conditions.into_iter().filter(|c| c.kind().is_some_and(ProblemKind::blocks_upgrade));
     faults.extend(blocking.map(|condition| (condition.subject, condition.text)));
     Ok(faults)
-}
-
-pub(super) async fn databases(
-    cluster: &Client,
-    status: &ClusterStatusResponse,
-) -> Result<Vec<Database>, Failure> {
-    if !LogFormat(u16::try_from(status.version).unwrap_or(u16::MAX)).has_databases() {
-        return Ok(Vec::new());
-    }
-    Ok(cluster.send(&ListDatabasesRequest {}, Api::list_databases).await?.databases)
 }
 
 /// Fails if the cluster would lose its quorum while the server of `node` restarts. Clusters of fewer than

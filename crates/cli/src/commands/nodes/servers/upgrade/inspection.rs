@@ -1,7 +1,7 @@
 //! Finds the machine of each node, and the problems that prevent its upgrade.
 
 use semver::Version;
-use temps_core::version::{LogFormat, supported_by};
+use temps_core::version::{LogFormat, old_format_error, supported_by};
 use temps_wire::client::Client;
 use temps_wire::proto::Node;
 
@@ -46,7 +46,10 @@ pub(super) async fn inspect(
     let packages = Packages::load(console, &args.common.packages, None, &machines, &mut problems).await;
     let cluster = console.client()?;
     let status = api::status(&cluster).await?;
-    let format = status.version;
+    let format = u16::try_from(status.version).unwrap_or(u16::MAX);
+    if !LogFormat(format).can_run() {
+        return Err(Failure::new(Code::Conflict, old_format_error(format)));
+    }
     for Member { machine, .. } in &mut members {
         // Resume an interrupted upgrade only if it was installing the same version as this one.
         machine.temps.is_upgrade_pending &= machine.temps.version.as_ref() == Some(&packages.version);
@@ -56,7 +59,7 @@ pub(super) async fn inspect(
     if status.recovery_key.is_none() && !console.screen.options.is_tty.stdin {
         problems.add("the backup needs a recovery key; run `temps cluster recovery-key`");
     }
-    if !packages.version.is_empty() && u32::from(supported_by(&packages.version)) < format {
+    if !packages.version.is_empty() && supported_by(&packages.version) < format {
         problems.add(format!(
             "the cluster uses log format {format}, which Temps {} cannot read",
             packages.version
