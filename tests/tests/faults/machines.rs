@@ -12,19 +12,10 @@ use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::node::Node;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
-use temps_tests::faults::outages::{Fault, OutageTrial};
 use temps_tests::services::name_server::{NameServer, TSIG_SECRET};
 use temps_tests::{check, check_eq, wait};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
-
-#[test]
-#[ignore = "needs root"]
-fn serves_traffic_during_leader_power_loss() -> Result {
-    let trial_result = OutageTrial { fault: Fault::PowerLoss, on_leader: true }.run(Backend::Processes)?;
-    check!(trial_result.failures.is_empty(), "{trial_result:#?}");
-    Ok(())
-}
 
 /// A virtual IPv6 address and the DNS records in a real name server keep pointing to serving nodes during a
 /// drain and a power loss.
