@@ -22,8 +22,6 @@ use crate::logger::Logger;
 use crate::settings::Settings;
 use crate::{gate, websocket};
 
-const COLD_DELAY: Duration = Duration::from_millis(1_500);
-
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) settings: Settings,
@@ -80,8 +78,7 @@ impl App {
         }
         let _thread = self.threads.acquire().await;
         if !is_health_check {
-            let is_cold = self.started_at.elapsed() < self.settings.cold_time;
-            tokio::time::sleep(if is_cold { COLD_DELAY } else { self.settings.response_delay }).await;
+            tokio::time::sleep(self.settings.response_delay).await;
         }
         let mut response = match (request.method(), path.as_str()) {
             (_, "/up") => self.serve_health_check(request.headers()).await,

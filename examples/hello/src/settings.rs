@@ -20,7 +20,6 @@
 //! | `ERROR_FRACTION` | percentage of requests that return 500 |
 //! | `RESET_FRACTION` | percentage of responses that are aborted midway |
 //! | `ANSWER_MS` | delay of every response except health checks |
-//! | `COLD_MS` | for this long after the start, responses other than health checks take 1.5 seconds |
 //! | `THREADS` | handles at most this many requests at a time, health checks included |
 //! | `IGNORE_SIGTERM` | keeps running after SIGTERM |
 //! | `EXIT_ON_TERM` | when to exit: `now` (the default), or milliseconds after SIGTERM |
@@ -77,7 +76,6 @@ pub(crate) struct Settings {
     pub(crate) error_percent: u64,
     pub(crate) reset_percent: u64,
     pub(crate) response_delay: Duration,
-    pub(crate) cold_time: Duration,
     pub(crate) thread_count: usize,
     pub(crate) sigterm_action: SigtermAction,
     pub(crate) idle_timeout: Option<Duration>,
@@ -127,7 +125,6 @@ impl Settings {
             error_percent: env_parse("ERROR_FRACTION").unwrap_or(0).min(100),
             reset_percent: env_parse("RESET_FRACTION").unwrap_or(0).min(100),
             response_delay: env_millis("ANSWER_MS").unwrap_or_default(),
-            cold_time: env_millis("COLD_MS").unwrap_or_default(),
             thread_count: env_parse("THREADS").unwrap_or(Semaphore::MAX_PERMITS).min(Semaphore::MAX_PERMITS),
             sigterm_action: read_sigterm_action(),
             idle_timeout: env_millis("CLOSE_IDLE_MS"),

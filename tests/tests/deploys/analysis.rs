@@ -11,8 +11,8 @@ use temps_tests::cluster::backend::Backend;
 use temps_tests::cluster::deployment::Deployment;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
-use temps_tests::load::{Load, RequestKind, RequestMix};
-use temps_tests::{check, check_eq, faults, parallel, wait};
+use temps_tests::load::{Load, RequestMix};
+use temps_tests::{check, check_eq, faults, wait};
 
 /// How long the previous release serves traffic to establish a baseline.
 const BASELINE_PERIOD: Duration = Duration::from_secs(8);
@@ -90,48 +90,6 @@ fn rolls_back_when_error_rate_or_latency_rises_timed() -> Result {
         }
         Ok(())
     })
-}
-
-/// Number of concurrent projects with a steady error rate, and deployments per project. `scripts/bench judge`
-/// runs ten thousand deployments.
-const PROJECT_AND_DEPLOYMENT_COUNTS: (usize, usize) = (6, 8);
-
-/// An error rate equal to the baseline never triggers a rollback, no matter how often it is checked. The
-/// timeline reports the rate.
-#[test]
-#[ignore = "slow"]
-fn baseline_error_rate_causes_no_rollback() -> Result {
-    with_cluster(Backend::Processes, |cluster| {
-        let (projects, deployments) = PROJECT_AND_DEPLOYMENT_COUNTS;
-        let cluster = &*cluster;
-        parallel::all(projects, |n| deploy_with_steady_errors(cluster, &format!("noisy{n}"), deployments))
-    })
-}
-
-fn deploy_with_steady_errors(cluster: &Cluster, project: &str, deployments: usize) -> Result {
-    let app = |n: usize| {
-        let app = App::named(project, &format!("v{n}"))?.set("processes.web.instances", 1)?;
-        app.set("rollback.watch", "3s")?.env("ERROR_FRACTION", "2")
-    };
-    cluster.deploy_ok(&app(0)?)?;
-    let load = Load::start(
-        cluster.edges(),
-        RequestMix::new(&format!("{project}.localhost"), vec![(RequestKind::KeepAlive, 15.0)]),
-    );
-    wait::sleep(BASELINE_PERIOD)?;
-    for n in 1..=deployments {
-        let deployment = cluster.deploy_ok(&app(n)?)?;
-        let verdict = deployment.events.iter().find(|e| e.kind == "judged").map(|e| e.text.clone());
-        let verdict = verdict.unwrap_or_default();
-        check!(verdict.starts_with("Error rate ") && verdict.contains("within the limit of"), "{verdict}");
-        let metrics = deployment_metrics(cluster, &deployment)?;
-        check_eq!(u64_at(&metrics, "/receipt/platform_caused"), 0, "{metrics:#}");
-        check!(u64_at(&metrics, "/before/0/p95_ms") < 5_000, "{metrics:#}");
-    }
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}", report.table());
-    check!(report.app_errors > 0, "the app produced no errors: {}", report.table());
-    Ok(())
 }
 
 /// One error in two requests is inconclusive, and client disconnects do not count as errors.

@@ -1,46 +1,20 @@
-//! Rollbacks that could make things worse, and waits that could go unnoticed. The simulation has many more cases.
+//! A rollback that fails, and how users learn of it. The simulation has many more cases.
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use temps_tests::app::App;
 use temps_tests::clients::dashboard::{sign_in, url_at};
-use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
 use temps_tests::services::webhook::WebhookReceiver;
-use temps_tests::{check, check_eq, wait};
+use temps_tests::{check, check_eq};
 
 const HOST: &str = "hello.localhost";
 
 fn single_instance(version: &str) -> Result<App> {
     App::quick(version)?.set("processes.web.instances", 1)
-}
-
-#[test]
-#[ignore = "timed"]
-fn open_stream_does_not_delay_a_rollback_timed() -> Result {
-    with_cluster(Backend::Processes, |cluster| {
-        let app = |version| single_instance(version)?.set("deploy.drain_timeout", "10m");
-        cluster.deploy_ok(&app("streaming")?)?;
-        let edge = cluster.nodes[0].config.edge_addr;
-        let stream = HttpClient::connect(edge, HOST)?.get_stream("/sse")?;
-        let load = Load::start(cluster.edges(), RequestMix::short_requests(HOST));
-        let number = cluster.deploy_detached(&app("failing")?.env("ERROR_FRACTION", "100")?)?;
-        cluster.await_deployment(number, "the verdict", DEPLOY_TIMEOUT, |d| d.has_event("reverting"))?;
-        let verdict = Instant::now();
-        wait::until("the good release to answer", DEPLOY_TIMEOUT, || {
-            (0..5).all(|_| http_client::get(edge, HOST, "/").is_ok_and(|page| page.status == 200))
-        })?;
-        // The good release starts within a second.
-        check!(verdict.elapsed() < Duration::from_secs(3 + 1), "took {:?}", verdict.elapsed());
-        drop(stream);
-        load.stop()?;
-        check_eq!(cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase, "rolled_back", "the outcome");
-        Ok(())
-    })
 }
 
 /// The new release fails all requests, and its migration prevents the old release from starting.

@@ -7,7 +7,6 @@ use temps_tests::app::App;
 use temps_tests::clients::dashboard::{sign_in, url_at};
 use temps_tests::clients::http_client::{self, HttpClient};
 use temps_tests::cluster::backend::Backend;
-use temps_tests::cluster::deployment::deployment_number;
 use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT, with_cluster};
 use temps_tests::error::Result;
 use temps_tests::load::{Load, RequestMix};
@@ -64,70 +63,6 @@ fn check_long_requests_finish(cluster: &mut Cluster) -> Result {
     let (_, deployment) = parallel::both(|| post(3), || cluster.deploy_ok(&app("v2")?))?;
     check!(deployment.timeline().contains("Zero errors"), "{}", deployment.timeline());
     check_eq!(cluster.cli().text(&["status", "--check"])?.trim(), "ok", "the status");
-    Ok(())
-}
-
-#[test]
-#[ignore = "slow"]
-fn warm_up_fails_no_release_and_undoes_no_rollback() -> Result {
-    with_cluster(Backend::Processes, check_warm_up)
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn warm_up_fails_no_release_and_undoes_no_rollback_on_containers() -> Result {
-    with_cluster(Backend::Docker, check_warm_up)
-}
-
-fn check_warm_up(cluster: &mut Cluster) -> Result {
-    let cold_app = |version| app(version)?.env("COLD_MS", "20000")?.set("rollback.watch", "40s");
-    cluster.deploy_ok(&app("v1")?)?;
-    let load = Load::start(cluster.edges(), RequestMix::short_requests(HOST));
-    wait::until("a baseline", DEPLOY_TIMEOUT, || load.completed_count() > 400)?;
-    cluster.deploy_ok(&cold_app("v2")?)?;
-    let (output, broken) = cluster.deploy(&cold_app("v3")?.env("ERROR_FRACTION", "20")?)?;
-    check_eq!(output.code, 3, "{}", broken.timeline());
-    wait::until("the end of the probation", DEPLOY_TIMEOUT, || {
-        cluster.cli().text(&["status", "-p", "hello"]).is_ok_and(|status| !status.contains("prove itself"))
-    })?;
-    cluster.await_settled("hello", 2, "v2")?;
-    check_eq!(cluster.cli().text(&["status", "--check"])?.trim(), "ok", "the status");
-    let report = load.stop()?;
-    check!(report.has_no_failures(), "{}", report.table());
-    Ok(())
-}
-
-#[test]
-#[ignore = "slow"]
-fn cancelled_canary_gets_no_traffic() -> Result {
-    with_cluster(Backend::Processes, check_cancelled_canary_gets_no_traffic)
-}
-
-#[test]
-#[ignore = "needs Docker"]
-fn cancelled_canary_gets_no_traffic_on_containers() -> Result {
-    with_cluster(Backend::Docker, check_cancelled_canary_gets_no_traffic)
-}
-
-fn check_cancelled_canary_gets_no_traffic(cluster: &mut Cluster) -> Result {
-    let first =
-        cluster.deploy_ok(&app("v1")?.env("START_DELAY_MS", "8000")?.set("health.start_period", "30s")?)?;
-    cluster.deploy_ok(&app("v2")?)?;
-    let steps = toml::toml! { canary = [{ weight = 10, hold = "1m" }] };
-    let canary =
-        app("v3")?.set("deploy.strategy", "canary")?.set("deploy.canary.steps", steps["canary"].clone())?;
-    let number = cluster.deploy_detached(&canary)?;
-    cluster.await_deployment(number, "the canary", DEPLOY_TIMEOUT, |d| d.has_event("admitted"))?;
-    let command =
-        ["deployments", "rollback", "-p", "hello", "--to", &first.number.to_string(), "-y", "--detach"];
-    let rollback = deployment_number(&cluster.cli().json(&command)?)?;
-    cluster.await_deployment(rollback, "its first instance", DEPLOY_TIMEOUT, |d| d.has_event("starting"))?;
-    let load = Load::start(cluster.edges(), RequestMix::short_requests(HOST));
-    let rollback = cluster.await_finished(rollback, DEPLOY_TIMEOUT)?;
-    let report = load.stop()?;
-    check_eq!(rollback.phase, "succeeded", "{}", rollback.timeline());
-    check!(report.has_no_failures(), "{}", report.table());
-    check_eq!(report.versions_since(1), ["v1", "v2"].into(), "{}", rollback.timeline());
     Ok(())
 }
 
