@@ -54,12 +54,6 @@ fn a_crashed_instance_is_replaced() -> Result {
     with_cluster(Backend::Processes, replaces_crashed_instance)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn a_crashed_instance_is_replaced_on_containers() -> Result {
-    with_cluster(Backend::Docker, replaces_crashed_instance)
-}
-
 /// An instance that crashes outside a deployment is replaced without a new deployment.
 fn replaces_crashed_instance(cluster: &mut Cluster) -> Result {
     cluster.deploy_ok(&App::quick("v1")?)?;

@@ -30,12 +30,6 @@ fn long_requests_finish() -> Result {
     with_cluster(Backend::Processes, check_long_requests_finish)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn long_requests_finish_on_containers() -> Result {
-    with_cluster(Backend::Docker, check_long_requests_finish)
-}
-
 /// The requests occupy all threads, so the health check times out. They outlast the drain timeout too.
 fn check_long_requests_finish(cluster: &mut Cluster) -> Result {
     let app = |version| {

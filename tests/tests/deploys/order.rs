@@ -14,11 +14,8 @@ fn deployment_numbers(cluster: &Cluster) -> Result<Vec<u64>> {
     Ok(json_list(&listing, "deployments").iter().filter_map(|d| deployment_number(d).ok()).collect())
 }
 
-/// Returns the number of projects and the number of rounds per project. The simulation in `temps-core` tries many
-/// more orders.
-fn projects_and_rounds(backend: Backend) -> (usize, usize) {
-    if backend == Backend::Docker { (2, 3) } else { (3, 3) }
-}
+/// The number of projects and the number of rounds per project. The simulation in `temps-core` tries many more orders.
+const PROJECTS_AND_ROUNDS: (usize, usize) = (3, 3);
 
 #[test]
 #[ignore = "slow"]
@@ -26,15 +23,9 @@ fn the_later_of_two_deployments_wins() -> Result {
     with_cluster(Backend::Processes, later_deployment_wins)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn the_later_of_two_deployments_wins_on_containers() -> Result {
-    with_cluster(Backend::Docker, later_deployment_wins)
-}
-
 /// Repeatedly sends two concurrent commands to two nodes. The command accepted later must win.
 fn later_deployment_wins(cluster: &mut Cluster) -> Result {
-    let (projects, rounds) = projects_and_rounds(cluster.backend());
+    let (projects, rounds) = PROJECTS_AND_ROUNDS;
     let cluster = &*cluster;
     parallel::all(projects, |n| race_commands(cluster, &format!("pair{n}"), rounds))
 }

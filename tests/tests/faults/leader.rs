@@ -28,12 +28,6 @@ fn rollout_survives_leader_crash_in_every_phase() -> Result {
     with_cluster(Backend::Processes, crash_in_every_phase)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn rollout_survives_leader_crash_in_every_phase_on_containers() -> Result {
-    with_cluster(Backend::Docker, crash_in_every_phase)
-}
-
 fn crash_in_every_phase(cluster: &mut Cluster) -> Result {
     crash_in_phases(cluster, &[&["accepted"][..], &STEP, &["watching"]].concat())
 }

@@ -29,12 +29,6 @@ enum Fault {
 }
 
 #[test]
-#[ignore = "slow"]
-fn history_is_linearizable_under_faults() -> Result {
-    with_cluster(Backend::Processes, history_is_linearizable)
-}
-
-#[test]
 #[ignore = "needs Docker"]
 fn history_is_linearizable_under_faults_on_containers() -> Result {
     with_cluster(Backend::Docker, history_is_linearizable)
@@ -85,10 +79,7 @@ fn run_with_seed(cluster: &mut Cluster, seed: u64) -> Result {
 /// Injects each fault once into the leader and once into a follower, in random order.
 fn inject_faults(cluster: &mut Cluster, registers: &Registers, seed: u64) -> Result {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut kinds = vec![Fault::Killed, Fault::Frozen];
-    if cluster.nodes[0].netns().is_ok() {
-        kinds.push(Fault::Partitioned);
-    }
+    let kinds = [Fault::Killed, Fault::Frozen, Fault::Partitioned];
     let mut schedule: Vec<_> =
         kinds.into_iter().flat_map(|fault| [(fault, 0), (fault, rng.random_range(1..3))]).collect();
     schedule.shuffle(&mut rng);

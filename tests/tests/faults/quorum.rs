@@ -127,12 +127,6 @@ fn state_survives_full_cluster_restart() -> Result {
     with_cluster(Backend::Processes, survives_full_restart)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn state_survives_full_cluster_restart_on_containers() -> Result {
-    with_cluster(Backend::Docker, survives_full_restart)
-}
-
 /// All servers stop at once and come back. The state is intact and no instance was restarted.
 fn survives_full_restart(cluster: &mut Cluster) -> Result {
     cluster.deploy_ok(&App::quick("v1")?)?;

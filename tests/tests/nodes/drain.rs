@@ -19,12 +19,6 @@ fn draining_every_node_fails_no_request() -> Result {
     with_cluster(Backend::Processes, drains_each_node_under_load)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn draining_every_node_fails_no_request_on_containers() -> Result {
-    with_cluster(Backend::Docker, drains_each_node_under_load)
-}
-
 /// Drains each node in turn, the leader first, under every kind of load.
 fn drains_each_node_under_load(cluster: &mut Cluster) -> Result {
     cluster.deploy_ok(&App::quick("v1")?)?;

@@ -18,12 +18,6 @@ fn an_application_is_restarted_stopped_started_and_removed() -> Result {
     with_cluster(Backend::Processes, restart_stop_start_remove)
 }
 
-#[test]
-#[ignore = "needs Docker"]
-fn an_application_is_restarted_stopped_started_and_removed_on_containers() -> Result {
-    with_cluster(Backend::Docker, restart_stop_start_remove)
-}
-
 /// A restart fails no request. A stopped application serves 503 until it is started again. Removing a project
 /// leaves nothing behind and frees its name.
 fn restart_stop_start_remove(cluster: &mut Cluster) -> Result {
