@@ -24,7 +24,7 @@ jobs:
           export TEMPS_RELEASE_KEY=$RUNNER_TEMP/throwaway-key
           ssh-keygen -q -t ed25519 -N '' -f "$TEMPS_RELEASE_KEY"
           git config --global --add safe.directory "$PWD"
-          sudo --preserve-env=HOME,TEMPS_RELEASE_KEY,TEMPS_RELEASE_URL env "PATH=$PATH" ./scripts/release "$GITHUB_REF_NAME"
+          sudo --preserve-env=HOME,TEMPS_RELEASE_KEY,TEMPS_RELEASE_URL env "PATH=$PATH" ./scripts/release --tested "$GITHUB_REF_NAME"
       - name: Check that the recorded data is in the tagged commit
         run: git ls-files --error-unmatch "tests/released/${GITHUB_REF_NAME#v}"
       - name: Record the bundle digests that the other systems must match

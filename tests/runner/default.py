@@ -1,4 +1,4 @@
-"""Runs the first tier, which is every test that is not ignored, and counts the tests of the other two."""
+"""Runs the first tier, which is every test that is not ignored, and counts the tests of the others."""
 
 import os
 import re
@@ -72,7 +72,7 @@ def main() -> None:
     in_ci = sum(any(text in name for text in filters) for name in others)
     print(f"{len(names['ok'])} passed, {len(failures)} failed")
     print(f"The tests took {duration(time.monotonic() - started)} after the build.")
-    print(f"`.ci/run` has {in_ci} more tests, and `scripts/test --all` has {len(others)} more.")
+    print(f"`.ci/run` has {in_ci} more tests, and `scripts/test --all` and `--release` have the other {len(others) - in_ci}.")
     sys.exit(1 if failures else 0)
 
 

@@ -1,4 +1,4 @@
-"""Runs the third tier: every test, part by part. It leaves out the tests that have passed with the same sources."""
+"""Runs the third or fourth tier, part by part. It leaves out the tests that have passed with the same sources."""
 
 import argparse
 import json
@@ -14,7 +14,7 @@ from reports import Result, TestId
 
 NEXTEST = "tests/runner/nextest"
 SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "dashboard", "containers", "storage", "drivers"]
-# The installation comes first, because the other parts test the optimised program that it builds.
+# Only a release tests the installation. It comes first, because the other parts test the optimised program that it builds.
 PARTS = ["installation", "crates", *SUITES]
 INSTALL_TEST = ("temps-tests::drivers", "installation::readme_commands_install_a_program_that_deploys")
 REPORTS = Path(os.environ.get("CARGO_TARGET_DIR", "target"), "test-reports")
@@ -38,14 +38,19 @@ def part_of(test: TestId) -> str:
     return suite if suite in SUITES else "crates"
 
 
-def list_tests() -> list[TestId]:
-    listing = json.loads(subprocess.check_output([NEXTEST, "list", "--run-ignored=all", "--message-format=json"]))
+def list_tests(*selection: str) -> list[TestId]:
+    listing = json.loads(subprocess.check_output([NEXTEST, "list", *selection, "--message-format=json"]))
     return [
         (program, name)
         for program, suite in listing["rust-suites"].items()
         for name, case in suite["testcases"].items()
         if case["filter-match"]["status"] == "matches"
     ]
+
+
+def list_tier(is_release: bool) -> list[TestId]:
+    left_out = set() if is_release else set(list_tests("--profile=release", "--run-ignored=only"))
+    return [test for test in list_tests("--run-ignored=all") if test not in left_out]
 
 
 def choose_program(sources: str) -> list[str]:
@@ -78,7 +83,7 @@ def run_part(part: str, tests: list[TestId], sources: str) -> None:
 def print_summary(tests: list[TestId], results: dict[TestId, Result], sources: str) -> None:
     results = {test: results[test] for test in tests if test in results}
     print(f"\n{'part':<14}{'passed':>8}{'failed':>8}{'not run':>9}{'sum of times':>16}")
-    for part in PARTS:
+    for part in sorted({part_of(test) for test in tests}, key=PARTS.index):
         ran = [result for test, result in results.items() if part_of(test) == part]
         passed = sum(result.has_passed for result in ran)
         left = sum(part_of(test) == part for test in tests) - len(ran)
@@ -95,22 +100,26 @@ def print_summary(tests: list[TestId], results: dict[TestId, Result], sources: s
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scripts/test --all", description=__doc__, allow_abbrev=False)
     parser.add_argument("--all", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--release", action="store_true", help="also the tests that only a release needs")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"only these, without the lints: {', '.join(PARTS)}")
     parser.add_argument("--keep", action="store_true", help="also leave out the tests that passed before a change")
     options = parser.parse_intermixed_args()
     if unknown := [part for part in options.parts if part not in PARTS]:
         parser.error(f"there is no part {unknown[0]}; the parts are: {', '.join(PARTS)}")
+    if "installation" in options.parts and not options.release:
+        parser.error("only a release has that part; run: scripts/test --release installation")
     if overrides() and not options.keep:
         parser.error(f"{overrides()[0]} changes what is tested; unset it, or add --keep to accept such results")
     parts = options.parts or PARTS
 
-    subprocess.check_call(["tests/runner/requirements", "all" if {"drivers", "installation"} & set(parts) else "ci"])
+    tier = "release" if options.release else "all"
+    subprocess.check_call(["tests/runner/requirements", tier if {"drivers", "installation"} & set(parts) else "ci"])
     subprocess.check_call(["tests/runner/with-releases", "true"])
     sources = reports.hash_sources()
     if not options.parts:
         subprocess.check_call(["scripts/test", "--lint"])
     subprocess.check_call(BUILD)
-    tests = list_tests()
+    tests = list_tier(options.release)
     os.environ.setdefault("TEMPS_NEW_SEEDS", "1")
     os.environ.setdefault("TEMPS_FUZZ_SECONDS", "30")
     seed = os.environ.setdefault("PROPTEST_RNG_SEED", str(random.getrandbits(32)))
