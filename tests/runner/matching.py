@@ -93,7 +93,7 @@ def run_program(program: Program, tests: list[Test], flags: list[str]) -> bool:
     elif program.kind == "test" and program.package in PROGRAMS:
         subprocess.check_call(["cargo", "build", "--locked", *ALL_FEATURES, "-p", program.package, *PROGRAMS[program.package]])
     names = [test.name for test in tests]
-    if any(name.endswith("_timed") for name in names):
+    if is_driver or any(name.endswith("_timed") for name in names):
         flags = [*flags, "--test-threads=1"]
     command = ["cargo", "test", "--locked", *program.selection(), "--", "--include-ignored", "--exact", *flags, *names]
     counts: list[str] = []

@@ -17,7 +17,7 @@ fn works_without_a_cluster() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
-fn compiles_for_macos_and_windows_timed() -> Result {
+#[ignore = "slow"]
+fn compiles_for_macos_and_windows() -> Result {
     run("../scripts/cross", &["--check"])
 }

@@ -5,7 +5,7 @@ use temps_tests::error::Result;
 use crate::driver::{program_dir, run};
 
 #[test]
-#[ignore = "timed"]
-fn cluster_survives_the_loss_of_nodes_timed() -> Result {
+#[ignore = "needs Docker"]
+fn cluster_survives_the_loss_of_nodes() -> Result {
     run("compose/run", &[&program_dir()?])
 }

@@ -5,32 +5,32 @@ use temps_tests::error::Result;
 use crate::driver::{check_listed, dictionary_keys, run};
 
 #[test]
-#[ignore = "timed"]
-fn vite_timed() -> Result {
+#[ignore = "needs Docker and Chromium"]
+fn vite() -> Result {
     run("frameworks/run", &["vite"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn django_timed() -> Result {
+#[ignore = "needs Docker and Chromium"]
+fn django() -> Result {
     run("frameworks/run", &["django"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn sveltekit_timed() -> Result {
+#[ignore = "needs Docker and Chromium"]
+fn sveltekit() -> Result {
     run("frameworks/run", &["sveltekit"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn next_timed() -> Result {
+#[ignore = "needs Docker and Chromium"]
+fn next() -> Result {
     run("frameworks/run", &["next"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn chat_timed() -> Result {
+#[ignore = "needs Docker and Chromium"]
+fn chat() -> Result {
     run("frameworks/run", &["chat"])
 }
 

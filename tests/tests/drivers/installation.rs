@@ -11,7 +11,7 @@ fn readme_commands_install_a_program_that_deploys() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
-fn readme_commands_run_the_demo_and_the_tests_timed() -> Result {
+#[ignore = "slow"]
+fn readme_commands_run_the_demo_and_the_tests() -> Result {
     run("packages/readme", &["try", "test"])
 }

@@ -6,8 +6,8 @@ use crate::driver::{program_dir, run};
 
 /// A debug program is too slow in the emulator, so without `TEMPS_BIN` the driver builds an optimised one.
 #[test]
-#[ignore = "timed"]
-fn one_server_with_cgroup_v2_and_apparmor_timed() -> Result {
+#[ignore = "needs root"]
+fn one_server_with_cgroup_v2_and_apparmor() -> Result {
     match std::env::var_os("TEMPS_BIN") {
         Some(_) => run("kernel/run", &[&program_dir()?]),
         None => run("kernel/run", &[]),

@@ -1,7 +1,5 @@
 //! One test for each run of a driver, which is a script or program that tests Temps from outside. This puts
 //! them in the same list and report as all other tests.
-//!
-//! A test whose name ends in `_timed` runs alone, because it has time limits or takes all the CPU.
 
 mod chaos;
 mod client;

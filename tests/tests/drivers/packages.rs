@@ -5,8 +5,8 @@ use temps_tests::error::Result;
 use crate::driver::{program_dir, run};
 
 #[test]
-#[ignore = "timed"]
-fn debian_package_runs_a_node_timed() -> Result {
+#[ignore = "needs root"]
+fn debian_package_runs_a_node() -> Result {
     run("packages/run", &[&program_dir()?, "debian"])
 }
 
@@ -17,19 +17,19 @@ fn install_script_checks_its_downloads() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
-fn cargo_installs_from_a_path_timed() -> Result {
+#[ignore = "needs root"]
+fn cargo_installs_from_a_path() -> Result {
     run("packages/run", &[&program_dir()?, "path"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn cargo_installs_from_git_timed() -> Result {
+#[ignore = "needs root"]
+fn cargo_installs_from_git() -> Result {
     run("packages/run", &[&program_dir()?, "git"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn cargo_installs_the_client_timed() -> Result {
+#[ignore = "needs root"]
+fn cargo_installs_the_client() -> Result {
     run("packages/run", &[&program_dir()?, "client"])
 }

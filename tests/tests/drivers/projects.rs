@@ -5,7 +5,7 @@ use temps_tests::error::Result;
 use crate::driver::run;
 
 #[test]
-#[ignore = "timed"]
-fn deploy_and_roll_back_under_load_timed() -> Result {
+#[ignore = "needs Docker"]
+fn deploy_and_roll_back_under_load() -> Result {
     run("projects/run", &[])
 }

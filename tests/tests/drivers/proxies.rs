@@ -5,7 +5,7 @@ use temps_tests::error::Result;
 use crate::driver::run;
 
 #[test]
-#[ignore = "timed"]
-fn every_difference_from_nginx_is_listed_timed() -> Result {
+#[ignore = "slow"]
+fn every_difference_from_nginx_is_listed() -> Result {
     run("proxies/run", &[])
 }

@@ -5,26 +5,26 @@ use temps_tests::error::Result;
 use crate::driver::{check_listed, dictionary_keys, run};
 
 #[test]
-#[ignore = "timed"]
-fn workers_local_timed() -> Result {
+#[ignore = "slow"]
+fn workers_local() -> Result {
     run("traffic/run", &["workers-local"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn workers_containers_timed() -> Result {
+#[ignore = "needs Docker"]
+fn workers_containers() -> Result {
     run("traffic/run", &["workers-containers"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn grpc_timed() -> Result {
+#[ignore = "slow"]
+fn grpc() -> Result {
     run("traffic/run", &["grpc"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn uploads_timed() -> Result {
+#[ignore = "slow"]
+fn uploads() -> Result {
     run("traffic/run", &["uploads"])
 }
 
@@ -35,14 +35,14 @@ fn streams_timed() -> Result {
 }
 
 #[test]
-#[ignore = "timed"]
-fn slow_report_timed() -> Result {
+#[ignore = "slow"]
+fn slow_report() -> Result {
     run("traffic/run", &["slow-report"])
 }
 
 #[test]
-#[ignore = "timed"]
-fn failing_jobs_timed() -> Result {
+#[ignore = "slow"]
+fn failing_jobs() -> Result {
     run("traffic/run", &["failing-jobs"])
 }
 
