@@ -41,7 +41,7 @@ fn main() -> ExitCode {
             ["judge"] => analysis::run(console, 10_000),
             ["judge", "--deployments", number] => analysis::run(console, parse_number(number)?),
             ["databases"] => databases::run(console),
-            ["import"] => import::run(console, 5_000),
+            ["import"] => import::run(console, import::FULL_MEGABYTES),
             ["import", megabytes] => import::run(console, parse_number(megabytes)?),
             ["restore"] => restore::run(console, restore::SEGMENTS_PER_DAY),
             ["restore", segments] => restore::run(console, parse_number(segments)?),

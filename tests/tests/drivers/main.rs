@@ -1,6 +1,7 @@
 //! One test for each run of a driver, which is a script or program that tests Temps from outside. This puts
 //! them in the same list and report as all other tests.
 
+mod benchmarks;
 mod chaos;
 mod client;
 mod compose;
