@@ -1,11 +1,10 @@
 """Dumps are imported whole or not at all."""
 
 import gzip
-import subprocess
 from pathlib import Path
 
 import primary
-from importing import PROGRAM, URL, ImportCase, clean_up, dump, finish, import_file, operate, send, source_admin, start
+from importing import URL, ImportCase, clean_up, dump, finish, import_file, operate, send, source_admin, start
 from importing import HEADER, start_import, start_servers, value
 
 SHOP = r"""
