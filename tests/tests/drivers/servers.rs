@@ -66,14 +66,14 @@ fn upgrade_turns_the_firewall_on_but_closes_no_port_in_use() -> Result {
 
 #[test]
 #[ignore = "needs root"]
-fn upgrade_from_0_15_fails_no_request() -> Result {
-    run_case("test_upgrade.Upgrade.test_upgrade_from_0_15_fails_no_request")
+fn upgrade_of_a_cluster_from_0_15_fails_no_request() -> Result {
+    run_case("test_upgrade.Upgrade.test_upgrade_of_a_cluster_from_0_15_fails_no_request")
 }
 
 #[test]
 #[ignore = "needs root"]
-fn upgrade_from_0_16_with_both_databases_fails_no_request() -> Result {
-    run_case("test_upgrade.Upgrade.test_upgrade_from_0_16_with_both_databases_fails_no_request")
+fn upgrade_from_0_17_with_both_databases_fails_no_request() -> Result {
+    run_case("test_upgrade.Upgrade.test_upgrade_from_0_17_with_both_databases_fails_no_request")
 }
 
 #[test]
