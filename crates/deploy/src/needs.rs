@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use temps_core::model::DatabaseEngine;
-use temps_project::needs::{Certainty, KeyFormat, Need, Remedy};
+use temps_project::needs::{KeyFormat, Need, Remedy};
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ListSecretsRequest, ListVariablesRequest};
 
@@ -88,10 +88,7 @@ impl Application<'_> {
             environment => format!("{} -e {environment}", self.project),
         };
         match remedy {
-            Remedy::Setting(setting) => {
-                let remark = if setting.certainty == Certainty::Guess { "  # a guess" } else { "" };
-                format!("[{}] {}{remark}", setting.section, setting.line())
-            }
+            Remedy::Setting(setting) => format!("[{}] {}", setting.section, setting.line()),
             Remedy::Database { engine, variable, extensions } => {
                 let mut command =
                     format!("temps databases create {} --for {target}", self.database_name(*engine));

@@ -36,7 +36,7 @@ pub struct InitialFile {
     pub summary: String,
     /// Warnings for the user.
     pub notes: Vec<String>,
-    /// The application's detected requirements. `text` has settings for them, commented out if uncertain.
+    /// The application's detected requirements. `text` has settings for them, commented out if they wait.
     pub needs: Vec<Need>,
     /// The variables that `text` lists without setting them.
     pub variables: Vec<NamedVariable>,
@@ -104,7 +104,6 @@ fn meet(document: &mut Document, need: &mut Need) {
         let status = match &setting.certainty {
             Certainty::Certain => None,
             Certainty::Waiting(variable) => Some(waiting::marker(variable.as_deref())),
-            Certainty::Guess => Some("a guess".to_owned()),
         };
         let comment = Vec::from_iter((index == 0).then(|| need.evidence.clone()).into_iter().chain(status));
         document.set(setting.clone(), &comment.join("; "));

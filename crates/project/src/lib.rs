@@ -9,6 +9,7 @@ pub mod context;
 mod detect;
 mod directory;
 pub mod dockerfile;
+mod dotenv;
 mod error;
 pub mod file;
 pub mod frameworks;

@@ -79,7 +79,6 @@ pub enum Certainty {
     /// Commented out until `temps init --provision` has run and the named variable, if any, has a value.
     /// Enabling the setting earlier could make the cluster reject a deployment that would work without it.
     Waiting(Option<String>),
-    Guess,
 }
 
 /// A variable that the project mentions, and that Temps does not set.
@@ -122,7 +121,7 @@ pub struct Report {
     /// Hints for the initial setup that do not justify a warning at each deployment.
     pub notes: Vec<String>,
     pub variables: Vec<NamedVariable>,
-    /// Whether the start command runs migrations or a build before the server starts to listen.
+    /// Whether the rules exceeded their search budget, so that the report has no needs.
     pub is_abandoned: bool,
     /// Whether the start command migrates or builds before the server listens.
     pub starts_slowly: bool,
@@ -195,19 +194,9 @@ impl Remedy {
         Remedy::Setting(Setting::new(section, key, value))
     }
 
-    fn guessed(self) -> Self {
-        self.unless_commented(Certainty::Guess)
-    }
-
     fn waiting_for(self, variable: Option<&str>) -> Self {
-        self.unless_commented(Certainty::Waiting(variable.map(str::to_owned)))
-    }
-
-    fn unless_commented(self, certainty: Certainty) -> Self {
-        match self {
-            Remedy::Setting(line) if line.is_certain() => Remedy::Setting(Setting { certainty, ..line }),
-            other => other,
-        }
+        let Remedy::Setting(line) = self else { return self };
+        Remedy::Setting(Setting { certainty: Certainty::Waiting(variable.map(str::to_owned)), ..line })
     }
 
     /// Returns whether this remedy creates a database or a random key.

@@ -74,23 +74,18 @@ fn decode_verbatim(bytes: Vec<u8>) -> std::result::Result<String, DecodeError> {
 
 /// Strips any byte-order mark and converts UTF-16 to UTF-8. Other input is returned unchanged.
 pub(crate) fn normalize_encoding(bytes: Vec<u8>) -> std::result::Result<Vec<u8>, DecodeError> {
-    let decode_utf16 = |content: &[u8], to_code_unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = content.as_chunks::<2>();
-        let text: std::result::Result<String, _> =
-            char::decode_utf16(pairs.iter().map(|pair| to_code_unit(*pair))).collect();
-        match text {
-            // Reject NUL characters, which appear when UTF-32 is decoded as UTF-16.
-            Ok(text) if rest.is_empty() && !text.is_empty() && !text.contains('\0') => Ok(text.into_bytes()),
-            Ok(_) | Err(_) => Err(DecodeError::InvalidUtf16),
-        }
+    // Reject NUL characters, which appear when UTF-32 is decoded as UTF-16.
+    let checked = |text: std::result::Result<String, _>| {
+        let text = text.ok().filter(|text| !text.is_empty() && !text.contains('\0'));
+        text.map(String::into_bytes).ok_or(DecodeError::InvalidUtf16)
     };
     match bytes.as_slice() {
         [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest.to_vec()),
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => checked(String::from_utf16le(rest)),
+        [0xfe, 0xff, rest @ ..] => checked(String::from_utf16be(rest)),
         // No byte-order mark: detect UTF-16 by a leading ASCII character paired with a NUL byte.
-        [1..=0x7f, 0, ..] => decode_utf16(&bytes, u16::from_le_bytes),
-        [0, 1..=0x7f, ..] => decode_utf16(&bytes, u16::from_be_bytes),
+        [1..=0x7f, 0, ..] => checked(String::from_utf16le(&bytes)),
+        [0, 1..=0x7f, ..] => checked(String::from_utf16be(&bytes)),
         _ => Ok(bytes),
     }
 }

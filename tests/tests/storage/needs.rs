@@ -93,10 +93,12 @@ fn write_project(cluster: &Cluster, name: &str, code: &str, files: &[(&str, &str
 fn visit_two_releases(cluster: &Cluster, name: &str, repository: &Repository) -> Result<Vec<String>> {
     let (cli, directory) = (databases::cli(cluster), repository.directory.display().to_string());
     cli.text(&["init", &directory, "-p", name])?;
-    // Enable the release command by hand. `init` only suggests the Procfile's, because it is not a migration
-    // tool.
-    let path = repository.directory.join("temps.toml");
-    fs::write(&path, fs::read_to_string(&path)?.replace("# [release]\n# command", "[release]\ncommand"))?;
+    // Add the release command by hand. `init` only names the Procfile's, because it is not a migration tool.
+    if repository.directory.join("Procfile").exists() {
+        let path = repository.directory.join("temps.toml");
+        let command = PROCFILE.trim_start_matches("release: ");
+        fs::write(&path, format!("{}\n[release]\ncommand = {command:?}\n", fs::read_to_string(&path)?))?;
+    }
     cli.text(&["init", &directory, "--provision"])?;
     let mut responses = Vec::new();
     for version in ["1", "2"] {

@@ -13,7 +13,7 @@ pub(crate) mod next;
 pub(crate) mod nginx;
 mod node;
 mod php;
-mod procfile;
+pub(crate) mod procfile;
 mod python;
 mod range;
 mod report;
@@ -161,11 +161,6 @@ pub(crate) fn package_names(tree: &Tree) -> BTreeSet<String> {
         rust::package_names,
     ];
     readers.into_iter().flat_map(|read| read(tree)).collect()
-}
-
-/// Returns the name and command of each entry in the `Procfile`.
-pub(crate) fn procfile_entries(tree: &Tree) -> Vec<(&str, &str)> {
-    procfile::entries(tree).collect()
 }
 
 pub(crate) fn is_known_project(tree: &Tree) -> bool {

@@ -1,14 +1,13 @@
 //! Supplies two Next.js build inputs so that pages loaded from an old release keep working with the servers
 //! of a new release.
 //!
-//! The build node provides the Server Action key as a secret and the deployment ID as an argument. Older
-//! nodes provide neither, so both are optional in the Dockerfile.
+//! The build node provides the Server Action key as a secret and the deployment ID as an argument.
 
 use serde_json::Value;
 
 use super::Tree;
 use super::writer::DockerfileWriter;
-use crate::{Directory, text_file};
+use crate::{Directory, dotenv, text_file};
 
 /// Environment variable with the key from which Next.js derives Server Action IDs. If the variable is unset,
 /// each build picks a random key, which breaks forms that are already open in browsers.
@@ -28,10 +27,7 @@ impl NextInputs {
     pub(super) fn detect(tree: &Tree, package: &Value) -> Option<Self> {
         let in_dotenv = |name: &str| {
             let files = [".env", ".env.local", ".env.production", ".env.production.local"];
-            tree.uploaded_files(&files).iter().flat_map(|file| tree.text(file).lines()).any(|line| {
-                let line = line.trim().trim_start_matches("export ");
-                line.split_once('=').is_some_and(|(key, value)| key.trim() == name && !value.is_empty())
-            })
+            tree.uploaded_files(&files).iter().any(|file| dotenv::value(tree.text(file), name).is_some())
         };
         let is_user_defined =
             |name| in_dotenv(name) || package["scripts"].to_string().contains(&format!("{name}="));

@@ -7,14 +7,18 @@ pub(super) fn web_command(tree: &Tree) -> Option<&str> {
     entries(tree).find(|(name, _)| *name == "web").map(|(_, command)| command)
 }
 
-pub(super) fn entries(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
-    tree.text("Procfile").lines().filter_map(|line| {
-        let (name, command) = line.split_once(':')?;
-        let (name, command) = (name.trim(), command.trim());
-        let is_valid_name =
-            !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
-        (is_valid_name && !command.is_empty()).then_some((name, command))
-    })
+/// Returns the name and command of each valid entry.
+pub(crate) fn entries(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
+    tree.text("Procfile").lines().filter_map(parse_line)
+}
+
+/// Splits `NAME: COMMAND`.
+pub(crate) fn parse_line(line: &str) -> Option<(&str, &str)> {
+    let (name, command) = line.split_once(':')?;
+    let (name, command) = (name.trim(), command.trim());
+    let is_valid_name =
+        !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
+    (is_valid_name && !command.is_empty()).then_some((name, command))
 }
 
 #[cfg(test)]

@@ -3,27 +3,30 @@
 use temps_core::assets;
 use temps_core::model::AssetRules;
 
-use super::raw;
-use super::validate::Problems;
+use super::entry::Entry;
 
 /// Reads the asset directories. The other fields of `AssetRules` keep their defaults.
-pub(super) fn parse_rules(raw: &raw::Assets, problems: &mut Problems) -> AssetRules {
-    let mut rules = AssetRules::default();
-    let initial_problem_count = problems.0.len();
-    for (directory, url) in &raw.directories {
+pub(super) fn parse_rules(directories: Entry<'_>) -> AssetRules {
+    let rules = AssetRules { directories: directories.to_map(), ..AssetRules::default() };
+    let mut are_valid = true;
+    for (directory, url) in directories.entries() {
         // Validate with a known-good URL path first, so that any error must be caused by the directory.
-        if let Err(reason) = assets::check_directory(directory.get_ref(), "/") {
-            problems.report(directory.span(), reason);
-        } else if let Err(reason) = assets::check_directory(directory.get_ref(), url.get_ref()) {
-            problems.report(url.span(), reason);
-        }
-        rules.directories.insert(directory.get_ref().clone(), url.get_ref().clone());
+        let (entry, reason) = match assets::check_directory(directory.text(), "/") {
+            Err(reason) => (directory, reason),
+            Ok(()) => match assets::check_directory(directory.text(), url.text()) {
+                Err(reason) => (url, reason),
+                Ok(()) => continue,
+            },
+        };
+        entry.report(reason);
+        are_valid = false;
     }
-    if problems.0.len() == initial_problem_count
+    if are_valid
         && let Err(reason) = assets::check(&rules)
-        && let Some(last_directory) = raw.directories.keys().max_by_key(|directory| directory.span().start)
+        && let Some(last) =
+            directories.names().max_by_key(|directory| directory.span().map(|span| span.start))
     {
-        problems.report(last_directory.span(), reason);
+        last.report(reason);
     }
     rules
 }

@@ -1,92 +1,45 @@
-//! Reads and shows `[backup]`: when and where the volumes are backed up.
+//! Reads `[backup]`: when and where the volumes are backed up.
 
-use serde::Serialize;
 use temps_core::model::{BackupRules, Retention};
-use temps_core::text::parse::duration::format;
 
-use super::validate::Problems;
-use super::{jobs, raw};
+use super::entry::Entry;
+use super::jobs;
 
-#[derive(Debug, Serialize)]
-pub(super) struct BackupView<'a> {
-    enabled: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    to: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timezone: Option<&'a str>,
-    pause: bool,
-    max_pause: String,
-    keep_last: u32,
-    keep_daily: u32,
-    keep_weekly: u32,
-    keep_monthly: u32,
-}
-
-impl<'a> BackupView<'a> {
-    pub(super) fn new(rules: &'a BackupRules) -> Self {
-        Self {
-            enabled: rules.enabled,
-            to: rules.to.as_deref(),
-            schedule: rules.schedule.as_ref().map(|schedule| &*schedule.expression),
-            timezone: rules.schedule.as_ref().map(|schedule| &*schedule.timezone),
-            pause: rules.pause,
-            max_pause: format(rules.max_pause),
-            keep_last: rules.keep.last,
-            keep_daily: rules.keep.daily,
-            keep_weekly: rules.keep.weekly,
-            keep_monthly: rules.keep.monthly,
-        }
-    }
-}
-
-pub(super) fn parse_rules(raw: &raw::Backup, problems: &mut Problems) -> BackupRules {
+pub(super) fn parse_rules(section: Entry<'_>) -> BackupRules {
     let defaults = BackupRules::default();
-    if let Some(name) = &raw.to {
-        if name.get_ref().contains('/') {
-            problems.report_with_help(
-                name.span(),
-                "`to` takes the name of a destination",
-                "add one with `temps backups add`",
-            );
-            return defaults;
-        }
-        problems.check_name("backup destination", name);
+    if section.at("to").text().contains('/') {
+        section
+            .at("to")
+            .report_with_help("`to` takes the name of a destination", "add one with `temps backups add`");
+        return defaults;
     }
-    if let (Some(zone), None) = (&raw.timezone, &raw.schedule) {
-        problems.report_with_help(
-            zone.span(),
-            "`timezone` needs a `schedule`",
-            "for example, `schedule = \"0 3 * * *\"`",
-        );
+    if let (Some(zone), None) = (section.get("timezone"), section.get("schedule")) {
+        zone.report_with_help("`timezone` needs a `schedule`", "for example, `schedule = \"0 3 * * *\"`");
     }
-    let mut count = |value: &raw::OptionalNumber, min, default| {
-        let Some(value) = value else { return default };
-        if !(min..=Retention::MAX_COUNT).contains(value.get_ref()) {
-            problems.report(
-                value.span(),
-                format!("the number of backups to keep must be {min} to {}", Retention::MAX_COUNT),
-            );
+    let count = |key, min| {
+        let count = section.at(key).read()?;
+        if !(min..=Retention::MAX_COUNT).contains(&count) {
+            section
+                .at(key)
+                .report(format!("the number of backups to keep must be {min} to {}", Retention::MAX_COUNT));
         }
-        *value.get_ref()
-    };
-    let keep = Retention {
-        last: count(&raw.keep_last, 1, defaults.keep.last),
-        daily: count(&raw.keep_daily, 0, defaults.keep.daily),
-        weekly: count(&raw.keep_weekly, 0, defaults.keep.weekly),
-        monthly: count(&raw.keep_monthly, 0, defaults.keep.monthly),
+        Some(count)
     };
     BackupRules {
-        enabled: raw.enabled.unwrap_or(defaults.enabled),
-        to: raw.to.as_ref().map(|name| name.get_ref().clone()),
-        schedule: raw
-            .schedule
-            .as_ref()
-            .map(|expression| jobs::parse_schedule(expression, &raw.timezone, problems)),
-        pause: raw.pause.unwrap_or(defaults.pause),
-        max_pause: problems.check_positive_duration("the longest pause", &raw.max_pause, defaults.max_pause),
-        keep,
+        enabled: section.at("enabled").read().unwrap_or(defaults.enabled),
+        to: section.get("to").map(|name| name.name("backup destination")),
+        schedule: jobs::parse_schedule(section),
+        pause: section.at("pause").read().unwrap_or(defaults.pause),
+        max_pause: section
+            .at("max_pause")
+            .positive_duration("the longest pause")
+            .unwrap_or(defaults.max_pause),
+        keep: Retention {
+            last: count("keep_last", 1).unwrap_or(defaults.keep.last),
+            daily: count("keep_daily", 0).unwrap_or(defaults.keep.daily),
+            weekly: count("keep_weekly", 0).unwrap_or(defaults.keep.weekly),
+            monthly: count("keep_monthly", 0).unwrap_or(defaults.keep.monthly),
+        },
     }
 }
 

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 
 use temps_core::model::{BuildOptions, Millis, ReleaseCommand};
-use toml::Spanned;
 
-use super::validate::Problems;
-use super::{BuildSteps, build_steps, container, raw, symlinks};
+use super::entry::Entry;
+use super::{BuildSteps, build_steps, container, symlinks};
 
 pub const DOCKERFILE: &str = "Dockerfile";
 const DEFAULT_BUILD_TIMEOUT: Millis = 30 * 60_000;
@@ -125,95 +124,83 @@ impl Builder {
     }
 }
 
-pub(super) fn parse_build_rules(raw: &raw::Build, problems: &mut Problems) -> BuildRules {
-    let builder = raw.builder.as_ref().and_then(|value| parse_builder(value, problems));
-    let dockerfile = raw.dockerfile.as_ref().map(|path| parse_dockerfile(path, problems));
-    if let (Some(path), Some(selected_builder)) = (&raw.dockerfile, builder)
-        && selected_builder != Builder::Dockerfile
+pub(super) fn parse_build_rules(section: Entry<'_>) -> BuildRules {
+    let builder = section.get("builder").and_then(parse_builder);
+    if let (Some(path), Some(builder)) = (section.get("dockerfile"), builder)
+        && builder != Builder::Dockerfile
     {
-        let message = format!("`dockerfile` has no effect with `builder = \"{}\"`", selected_builder.name());
-        problems.report_with_help(path.span(), message, "remove either `dockerfile` or `builder`");
+        let message = format!("`dockerfile` has no effect with `builder = \"{}\"`", builder.name());
+        path.report_with_help(message, "remove either `dockerfile` or `builder`");
     }
-    if let Some(image) = &raw.image {
-        let build_settings = [&raw.dockerfile, &raw.builder, &raw.context, &raw.target];
-        if let Some(setting) = build_settings.into_iter().flatten().next() {
+    if let Some(image) = section.get("image") {
+        if let Some(setting) =
+            ["dockerfile", "builder", "context", "target"].iter().find_map(|key| section.get(key))
+        {
             let help = "remove either `image` or the build settings";
-            problems.report_with_help(
-                setting.span(),
-                "build settings have no effect when `image` is set",
-                help,
-            );
+            setting.report_with_help("build settings have no effect when `image` is set", help);
         }
-        if image.get_ref().trim().is_empty() {
-            problems.report(image.span(), "`image` must be an image name, such as \"postgres:17\"");
+        if image.text().trim().is_empty() {
+            image.report("`image` must be an image name, such as \"postgres:17\"");
         }
     }
     BuildRules {
-        image: raw.image.as_ref().map(|image| image.get_ref().clone()),
-        options: container::parse_build_options(raw, problems),
-        steps: build_steps::parse(raw, builder, problems),
-        symlinks: symlinks::parse(raw, problems),
-        context: raw.context.as_ref().map(|path| parse_context(path, problems)),
-        dockerfile,
+        image: section.at("image").read(),
+        options: container::parse_build_options(section),
+        steps: build_steps::parse(section, builder),
+        symlinks: symlinks::parse(section),
+        context: section.get("context").map(parse_context),
+        dockerfile: section.get("dockerfile").map(parse_dockerfile),
         builder,
-        timeout: problems.check_positive_duration("timeout", &raw.timeout, DEFAULT_BUILD_TIMEOUT),
+        timeout: section.at("timeout").positive_duration("timeout").unwrap_or(DEFAULT_BUILD_TIMEOUT),
     }
 }
 
-fn parse_builder(value: &Spanned<String>, problems: &mut Problems) -> Option<Builder> {
-    let matching_builder = Builder::from_name(value.get_ref());
-    if matching_builder.is_none() {
+fn parse_builder(entry: Entry<'_>) -> Option<Builder> {
+    let builder = Builder::from_name(entry.text());
+    if builder.is_none() {
         let names: Vec<String> =
             Builder::variants().iter().map(|builder| format!("\"{}\"", builder.name())).collect();
-        let message = format!("unknown builder \"{}\"", value.get_ref());
-        problems.report_with_help(value.span(), message, format!("known: {}", names.join(", ")));
+        let message = format!("unknown builder \"{}\"", entry.text());
+        entry.report_with_help(message, format!("known: {}", names.join(", ")));
     }
-    matching_builder
+    builder
 }
 
 /// Validates the build context path, which must be relative so that it works on every machine. Does not check
 /// that the path exists.
-fn parse_context(value: &Spanned<String>, problems: &mut Problems) -> String {
-    let path = value.get_ref();
+fn parse_context(entry: Entry<'_>) -> String {
+    let path = entry.text();
     if path.is_empty() || path.starts_with('/') || path.contains(char::is_control) {
         let message = "`context` must be the directory to upload, as a path relative to temps.toml";
-        problems.report_with_help(value.span(), message, "for example, use \"../..\" in apps/web/temps.toml");
+        entry.report_with_help(message, "for example, use \"../..\" in apps/web/temps.toml");
     }
-    path.clone()
+    path.to_owned()
 }
 
 /// Validates the Dockerfile path and removes `./` and repeated slashes.
-fn parse_dockerfile(value: &Spanned<String>, problems: &mut Problems) -> String {
-    let path = value.get_ref();
+fn parse_dockerfile(entry: Entry<'_>) -> String {
+    let path = entry.text();
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     if path.starts_with('/') || parts.is_empty() || parts.contains(&"..") || path.ends_with('/') {
         let message = "`dockerfile` must be the path of a file inside the project directory";
-        problems.report_with_help(
-            value.span(),
-            message,
-            "use a path such as \"Dockerfile\" or \"deploy/Dockerfile\"",
-        );
+        entry.report_with_help(message, "use a path such as \"Dockerfile\" or \"deploy/Dockerfile\"");
     }
     if path.contains(char::is_control) {
-        problems.report(value.span(), "the `dockerfile` path contains a control character");
+        entry.report("the `dockerfile` path contains a control character");
     }
     parts.join("/")
 }
 
-pub(super) fn parse_release_command(
-    raw: Option<&Spanned<raw::Release>>,
-    problems: &mut Problems,
-) -> Option<ReleaseCommand> {
-    let raw = raw?;
-    let timeout =
-        problems.check_positive_duration("timeout", &raw.get_ref().timeout, DEFAULT_RELEASE_TIMEOUT);
-    let Some(command) = &raw.get_ref().command else {
+pub(super) fn parse_release_command(section: Entry<'_>) -> Option<ReleaseCommand> {
+    if section.get("command").is_none() {
         let help = "add a line such as `command = \"./migrate up\"`, or remove [release]";
-        problems.report_with_help(raw.span(), "[release] has no command", help);
-        return None;
-    };
-    let command = problems.check_command("the release command", command);
-    let raw::Release { keep_entrypoint, rehearse, ref max_blocking, .. } = *raw.get_ref();
-    let max_blocking = max_blocking.as_ref().map(|duration| duration.get_ref().0);
-    Some(ReleaseCommand { command, timeout, keep_entrypoint, rehearse, max_blocking })
+        section.report_with_help("[release] has no command", help);
+    }
+    Some(ReleaseCommand {
+        timeout: section.at("timeout").positive_duration("timeout").unwrap_or(DEFAULT_RELEASE_TIMEOUT),
+        command: section.get("command")?.command("the release command"),
+        keep_entrypoint: section.at("keep_entrypoint").is_on(),
+        rehearse: section.at("rehearse").is_on(),
+        max_blocking: section.at("max_blocking").duration(),
+    })
 }

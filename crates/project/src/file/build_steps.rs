@@ -1,28 +1,20 @@
 //! Reads the keys of `[build]` that change a generated Dockerfile.
 
-use serde::Serialize;
-use toml::Spanned;
-
-use super::validate::Problems;
-use super::{Builder, raw};
+use super::Builder;
+use super::entry::Entry;
 
 /// Changes to the generated Dockerfile. An empty command removes its step.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BuildSteps {
     /// The command that installs dependencies.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub install: Option<String>,
     /// The command that builds the application.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// The directory of the workspace member to build and serve. It is safe to use unquoted in a shell.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<String>,
     /// The path of the built static site or compiled program. It is safe to use unquoted in a shell.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub output: Option<String>,
     /// Debian packages for both building and running.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub packages: Vec<String>,
 }
 
@@ -40,40 +32,37 @@ impl BuildSteps {
     }
 }
 
-pub(super) fn parse(raw: &raw::Build, builder: Option<Builder>, problems: &mut Problems) -> BuildSteps {
+pub(super) fn parse(section: Entry<'_>, builder: Option<Builder>) -> BuildSteps {
     let steps = BuildSteps {
-        install: raw.install.as_ref().map(|command| parse_command(command, problems)),
-        command: raw.command.as_ref().map(|command| parse_command(command, problems)),
-        member: raw.member.as_ref().map(|path| parse_path("member", "\"apps/web\"", path, problems)),
-        output: raw
-            .output
-            .as_ref()
-            .map(|path| parse_path("output", "\"dist\" or \"bin/server\"", path, problems)),
-        packages: raw.packages.iter().flatten().map(|name| parse_package(name, problems)).collect(),
+        install: section.get("install").map(parse_command),
+        command: section.get("command").map(parse_command),
+        member: section.get("member").map(|path| parse_path("member", "\"apps/web\"", path)),
+        output: section.get("output").map(|path| parse_path("output", "\"dist\" or \"bin/server\"", path)),
+        packages: section.at("packages").items().map(parse_package).collect(),
     };
     let other_builder =
-        raw.builder.as_ref().filter(|_| matches!(builder, Some(Builder::Dockerfile | Builder::Bundle)));
+        section.get("builder").filter(|_| matches!(builder, Some(Builder::Dockerfile | Builder::Bundle)));
     if let Some(key) = steps.first_key()
-        && let Some(conflict) = raw.image.as_ref().or(raw.dockerfile.as_ref()).or(other_builder)
+        && let Some(conflict) = section.get("image").or(section.get("dockerfile")).or(other_builder)
     {
         let message = format!(
             "`{key}` has no effect with this setting, because it changes only a generated Dockerfile"
         );
-        problems.report_with_help(conflict.span(), message, format!("remove either this line or `{key}`"));
+        conflict.report_with_help(message, format!("remove either this line or `{key}`"));
     }
     steps
 }
 
-fn parse_command(command: &Spanned<String>, problems: &mut Problems) -> String {
-    if command.get_ref().trim().is_empty() {
+fn parse_command(command: Entry<'_>) -> String {
+    if command.text().trim().is_empty() {
         return String::new();
     }
-    problems.check_command("the command", command).trim().replace("\r\n", "\n")
+    command.command("the command").trim().replace("\r\n", "\n")
 }
 
 /// Validates a path and removes `./` and extra slashes. The project's directory itself is `.`.
-fn parse_path(key: &str, examples: &str, value: &Spanned<String>, problems: &mut Problems) -> String {
-    let path = value.get_ref();
+fn parse_path(key: &str, examples: &str, value: Entry<'_>) -> String {
+    let path = value.text();
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let normalized = if parts.is_empty() { ".".to_owned() } else { parts.join("/") };
     if path.is_empty()
@@ -81,8 +70,7 @@ fn parse_path(key: &str, examples: &str, value: &Spanned<String>, problems: &mut
         || parts.contains(&"..")
         || !crate::detect::is_safe_path(&normalized)
     {
-        problems.report_with_help(
-            value.span(),
+        value.report_with_help(
             format!(
                 "`{key}` must be a path inside the project directory, made of letters, digits and - _ . /"
             ),
@@ -92,19 +80,18 @@ fn parse_path(key: &str, examples: &str, value: &Spanned<String>, problems: &mut
     normalized
 }
 
-fn parse_package(value: &Spanned<String>, problems: &mut Problems) -> String {
-    let name = value.get_ref();
+fn parse_package(value: Entry<'_>) -> String {
+    let name = value.text();
     let is_name_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '+' | '-' | '.');
     // To apt, a final `-` means that the package is to be removed.
     if !name.starts_with(|c: char| c.is_ascii_alphanumeric())
         || name.ends_with('-')
         || !name.chars().all(is_name_char)
     {
-        problems.report_with_help(
-            value.span(),
+        value.report_with_help(
             format!("\"{name}\" is not the name of a Debian package"),
             "list one name in each entry, such as `packages = [\"ffmpeg\", \"libvips-dev\"]`",
         );
     }
-    name.clone()
+    name.to_owned()
 }

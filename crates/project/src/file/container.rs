@@ -4,109 +4,95 @@ use std::collections::BTreeMap;
 
 use temps_core::containers;
 use temps_core::model::{BuildOptions, ContainerOptions, InjectedFiles, Redacted};
-use toml::Spanned;
 
-use super::raw::CommandLine;
-use super::validate::Problems;
-use super::{amount, raw};
+use super::amount;
+use super::entry::Entry;
 use crate::{Directory, text_file};
 
-pub(super) fn parse_options(raw: &raw::Process, problems: &mut Problems) -> ContainerOptions {
-    let entrypoint = raw.entrypoint.as_ref().map(|value| match value.get_ref() {
-        CommandLine::Line(line) => shlex::split(line).unwrap_or_else(|| {
-            problems.report(value.span(), "the entry point has an unclosed quote");
-            Vec::new()
-        }),
-        CommandLine::Args(words) => words.clone(),
-    });
-    let mut parse_capabilities = |value: &raw::OptionalList| {
-        let parse_capability = |name: &Spanned<String>| match name.get_ref().as_str() {
-            "ALL" | "all" => "ALL".to_owned(),
-            word => containers::parse_capability(word).unwrap_or_else(|reason| {
-                problems.report(name.span(), reason);
-                word.to_owned()
-            }),
-        };
-        value.iter().flatten().map(parse_capability).collect()
-    };
-    let (cap_add, cap_drop) = (parse_capabilities(&raw.cap_add), parse_capabilities(&raw.cap_drop));
-    let tmpfs = raw.tmpfs.iter().flatten().map(|value| {
-        let (path, size) = value.get_ref().split_once(':').unwrap_or((value.get_ref(), ""));
-        let size = (!size.is_empty()).then(|| amount::parse_size(size.trim_start_matches("size=")));
-        let size = size.transpose().unwrap_or_else(|reason| {
-            problems.report(value.span(), reason.to_string());
-            None
-        });
-        (path.trim_end_matches('/').to_owned(), size)
-    });
+pub(super) fn parse_options(process: Entry<'_>) -> ContainerOptions {
     let options = ContainerOptions {
-        entrypoint,
-        keep_entrypoint: raw.keep_entrypoint,
-        user: raw.user.as_ref().map(|user| user.get_ref().clone()),
-        cap_add,
-        cap_drop,
-        init: raw.init.as_ref().map(|init| *init.get_ref()),
-        shm: raw.shm.as_ref().map(|shm| shm.get_ref().0),
-        tmpfs: tmpfs.collect(),
-        ulimits: raw.ulimits.iter().flatten().map(|(name, n)| (name.clone(), *n)).collect(),
-        extra_hosts: raw.extra_hosts.iter().flatten().map(clone_host_entry).collect(),
+        entrypoint: process.get("entrypoint").and_then(parse_entrypoint),
+        keep_entrypoint: process.at("keep_entrypoint").is_on(),
+        user: process.at("user").read(),
+        cap_add: process.at("cap_add").items().map(parse_capability).collect(),
+        cap_drop: process.at("cap_drop").items().map(parse_capability).collect(),
+        init: process.at("init").read(),
+        shm: process.at("shm").memory(),
+        tmpfs: process.at("tmpfs").items().map(parse_tmpfs).collect(),
+        ulimits: process.at("ulimits").read().unwrap_or_default(),
+        extra_hosts: process.at("extra_hosts").to_map(),
     };
     if let Err((key, reason)) = containers::check(&options) {
-        let spans_by_key = [
-            ("entrypoint", raw.entrypoint.as_ref().map(Spanned::span)),
-            ("user", raw.user.as_ref().map(Spanned::span)),
-            ("shm", raw.shm.as_ref().map(Spanned::span)),
-            ("tmpfs", raw.tmpfs.iter().flatten().next().map(Spanned::span)),
-        ];
-        let span = spans_by_key.into_iter().find(|(name, _)| *name == key).and_then(|(_, span)| span);
-        problems.0.push(super::problem::Problem::new(span, format!("{key}: {reason}")));
+        let entry = process.at(key);
+        // Point at an item of a list, so that an import drops only that item.
+        let item = match key {
+            "tmpfs" => entry.items().next(),
+            "cap_add" | "cap_drop" => {
+                entry.items().find(|name| containers::parse_capability(name.text()).is_err())
+            }
+            _ => None,
+        };
+        item.unwrap_or(entry).report(format!("{key}: {reason}"));
     }
     options
 }
 
-fn clone_host_entry((host, address): (&String, &String)) -> (String, String) {
-    (host.clone(), address.clone())
+/// Reads a list of arguments, or a line that is split by the shell's rules.
+fn parse_entrypoint(entry: Entry<'_>) -> Option<Vec<String>> {
+    let Some(line) = entry.value()?.as_str() else { return entry.read() };
+    let words = shlex::split(line);
+    if words.is_none() {
+        entry.report("the entry point has an unclosed quote");
+    }
+    words
 }
 
-pub(super) fn parse_build_options(raw: &raw::Build, problems: &mut Problems) -> BuildOptions {
-    let args =
-        raw.args.iter().flatten().map(|(name, value)| (name.get_ref().clone(), value.get_ref().0.clone()));
+fn parse_capability(entry: Entry<'_>) -> String {
+    match entry.text() {
+        "ALL" | "all" => "ALL".to_owned(),
+        word => containers::parse_capability(word).unwrap_or_else(|reason| {
+            entry.report(reason);
+            word.to_owned()
+        }),
+    }
+}
+
+fn parse_tmpfs(entry: Entry<'_>) -> (String, Option<u64>) {
+    let (path, size) = entry.text().split_once(':').unwrap_or((entry.text(), ""));
+    let size = (!size.is_empty()).then(|| amount::parse_size(size.trim_start_matches("size=")));
+    (
+        path.trim_end_matches('/').to_owned(),
+        size.and_then(|size| size.map_err(|reason| entry.report(reason)).ok()),
+    )
+}
+
+pub(super) fn parse_build_options(build: Entry<'_>) -> BuildOptions {
+    let args = build.at("args");
     let options = BuildOptions {
-        args: args.collect(),
-        target: raw.target.as_ref().map(|target| target.get_ref().clone()),
-        secrets: raw.secrets.iter().flatten().map(|name| name.get_ref().clone()).collect(),
-        pull: raw.pull.as_ref().is_some_and(|pull| *pull.get_ref()),
+        args: args.to_map(),
+        target: build.at("target").read(),
+        secrets: build.at("secrets").read().unwrap_or_default(),
+        pull: build.at("pull").is_on(),
         ..BuildOptions::default()
     };
     if let Err(reason) = containers::check_build(&options) {
-        let first_arg_span = raw.args.iter().flatten().next().map(|(name, _)| name.span());
-        problems.0.push(super::problem::Problem::new(first_arg_span, reason));
+        args.names().next().unwrap_or(args).report(reason);
     }
     options
 }
 
 /// Reads `[files]`, which maps container paths to files in the project directory.
-pub(super) fn parse_files(raw: &raw::StringMap, problems: &mut Problems) -> BTreeMap<String, String> {
-    let mut mounts = BTreeMap::new();
-    for (path, source) in raw {
-        if !containers::is_container_path(path.get_ref()) {
-            let message = format!("\"{}\" is not an absolute file path", path.get_ref());
-            problems.report_with_help(
-                path.span(),
-                message,
-                "use an entry such as \"/etc/nginx/nginx.conf\" = \"nginx.conf\"",
-            );
+pub(super) fn parse_files(section: Entry<'_>) -> BTreeMap<String, String> {
+    for (path, source) in section.entries() {
+        if !containers::is_container_path(path.text()) {
+            let help = "use an entry such as \"/etc/nginx/nginx.conf\" = \"nginx.conf\"";
+            path.report_with_help(format!("\"{}\" is not an absolute file path", path.text()), help);
         }
-        let is_valid_segment = |part: &str| !part.is_empty() && part != "..";
-        if !source.get_ref().split('/').all(is_valid_segment) {
-            problems.report(
-                source.span(),
-                "the source must be a file inside the project directory, without `..`",
-            );
+        if source.text().split('/').any(|part| matches!(part, "" | "..")) {
+            source.report("the source must be a file inside the project directory, without `..`");
         }
-        mounts.insert(path.get_ref().clone(), source.get_ref().clone());
     }
-    mounts
+    section.to_map()
 }
 
 /// Reads the files that `[files]` lists, relative to the directory containing `temps.toml`.

@@ -4,86 +4,69 @@ use std::collections::BTreeMap;
 
 use temps_core::model::{CronSchedule, JobSpec, MAX_JOBS, Millis, Spec};
 use temps_schedule::{Schedule, ScheduleError};
-use toml::Spanned;
 
+use super::entry::Entry;
 use super::process::WEB_PROCESS;
-use super::raw;
-use super::validate::Problems;
 
 const DEFAULT_TIMEOUT: Millis = 60 * 60_000;
 const DEFAULT_TIMEZONE: &str = "UTC";
 
 /// `spec` must already have its processes.
-pub(super) fn parse_jobs(
-    raw: &raw::RawFile,
-    spec: &Spec,
-    problems: &mut Problems,
-) -> BTreeMap<String, JobSpec> {
-    if let Some(name) = raw.jobs.keys().nth(MAX_JOBS) {
+pub(super) fn parse_jobs(section: Entry<'_>, spec: &Spec) -> BTreeMap<String, JobSpec> {
+    if let Some(name) = section.names().nth(MAX_JOBS) {
         let help = "let one job run several commands";
-        problems.report_with_help(name.span(), format!("a project can have at most {MAX_JOBS} jobs"), help);
+        name.report_with_help(format!("a project can have at most {MAX_JOBS} jobs"), help);
         return BTreeMap::new();
     }
-    let jobs = raw.jobs.iter();
-    jobs.filter_map(|(name, job)| Some((name.get_ref().clone(), parse_job(name, job, spec, problems)?)))
+    section
+        .entries()
+        .filter_map(|(name, job)| Some((name.name("job"), parse_job(name, job, spec)?)))
         .collect()
 }
 
-fn parse_job(
-    name: &Spanned<String>,
-    job: &raw::Job,
-    spec: &Spec,
-    problems: &mut Problems,
-) -> Option<JobSpec> {
-    problems.check_name("job", name);
-    for (key, value, example) in
-        [("command", &job.command, "./report"), ("schedule", &job.schedule, "30 2 * * *")]
-    {
-        if value.is_none() {
-            let message = format!("[jobs.{}] needs `{key}`", name.get_ref());
-            problems.report_with_help(name.span(), message, format!("for example, `{key} = \"{example}\"`"));
+fn parse_job(name: Entry<'_>, job: Entry<'_>, spec: &Spec) -> Option<JobSpec> {
+    for (key, example) in [("command", "./report"), ("schedule", "30 2 * * *")] {
+        if job.get(key).is_none() {
+            let message = format!("[jobs.{}] needs `{key}`", name.text());
+            name.report_with_help(message, format!("for example, `{key} = \"{example}\"`"));
         }
     }
-    let command = job.command.as_ref().map(|command| problems.check_command("the command", command));
-    let schedule =
-        job.schedule.as_ref().map(|expression| parse_schedule(expression, &job.timezone, problems));
-    let timeout = problems.check_positive_duration("the timeout", &job.timeout, DEFAULT_TIMEOUT);
-    let process = parse_process(&job.process, spec, problems);
-    let (memory, cpus) = (job.memory.map(|memory| memory.0), job.cpus.map(|cpus| cpus.0));
-    Some(JobSpec { command: command?, schedule: schedule?, timeout, process, memory, cpus })
+    let command = job.get("command").map(|command| command.command("the command"));
+    let schedule = parse_schedule(job);
+    Some(JobSpec {
+        timeout: job.at("timeout").positive_duration("the timeout").unwrap_or(DEFAULT_TIMEOUT),
+        process: parse_process(job, spec),
+        memory: job.at("memory").memory(),
+        cpus: job.at("cpus").cpus(),
+        command: command?,
+        schedule: schedule?,
+    })
 }
 
-pub(super) fn parse_schedule(
-    expression: &Spanned<String>,
-    zone: &raw::OptionalText,
-    problems: &mut Problems,
-) -> CronSchedule {
-    let timezone = zone.as_ref().map_or(DEFAULT_TIMEZONE, |zone| zone.get_ref()).to_owned();
-    if let Err(error) = Schedule::parse(expression.get_ref(), &timezone) {
-        let value = zone.as_ref().filter(|_| matches!(error, ScheduleError::Zone(_))).unwrap_or(expression);
-        problems.report_with_help(value.span(), error.to_string(), error.help());
+/// Reads a section's `schedule` and `timezone`.
+pub(super) fn parse_schedule(section: Entry<'_>) -> Option<CronSchedule> {
+    let (expression, zone) = (section.get("schedule")?, section.get("timezone"));
+    let timezone = zone.map_or(DEFAULT_TIMEZONE, Entry::text).to_owned();
+    if let Err(error) = Schedule::parse(expression.text(), &timezone) {
+        let entry = zone.filter(|_| matches!(error, ScheduleError::Zone(_))).unwrap_or(expression);
+        entry.report_with_help(error.to_string(), error.help());
     }
-    CronSchedule {
-        expression: expression.get_ref().split_whitespace().collect::<Vec<_>>().join(" "),
-        timezone,
-    }
+    let expression = expression.text().split_whitespace().collect::<Vec<_>>().join(" ");
+    Some(CronSchedule { expression, timezone })
 }
 
 /// The default is the same as for `temps run`.
-fn parse_process(value: &raw::OptionalText, spec: &Spec, problems: &mut Problems) -> String {
-    let names = || spec.processes.keys().map(String::as_str);
-    let Some(value) = value else {
-        return names()
-            .find(|name| *name == WEB_PROCESS)
-            .or_else(|| names().next())
-            .unwrap_or_default()
-            .to_owned();
+fn parse_process(job: Entry<'_>, spec: &Spec) -> String {
+    let names: Vec<_> = spec.processes.keys().map(String::as_str).collect();
+    let Some(entry) = job.get("process") else {
+        let default = names.iter().find(|name| **name == WEB_PROCESS).or(names.first());
+        return default.copied().unwrap_or_default().to_owned();
     };
-    if !spec.processes.contains_key(value.get_ref()) {
-        let help = format!("use one of: {}", names().collect::<Vec<_>>().join(", "));
-        problems.report_with_help(value.span(), format!("there is no process {:?}", value.get_ref()), help);
+    if !names.contains(&entry.text()) {
+        let help = format!("use one of: {}", names.join(", "));
+        entry.report_with_help(format!("there is no process {:?}", entry.text()), help);
     }
-    value.get_ref().clone()
+    entry.text().to_owned()
 }
 
 #[cfg(test)]

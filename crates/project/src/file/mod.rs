@@ -12,13 +12,13 @@ mod bundled;
 mod canary;
 mod changes;
 mod container;
+mod entry;
 mod jobs;
 mod placement;
 mod preview;
 mod problem;
 mod process;
 mod push;
-mod raw;
 mod resolve;
 mod routing;
 mod schema;
@@ -28,7 +28,6 @@ mod smoke_test;
 mod symlinks;
 #[cfg(test)]
 mod tests;
-mod validate;
 mod versions;
 mod view;
 
@@ -37,6 +36,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use temps_core::model::Spec;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
 
 use crate::invisible::{self, Invisible};
 use crate::{Directory, text_file};
@@ -161,14 +162,14 @@ pub fn parse(text: &str, environment: &str) -> Result<ProjectFile, Vec<Problem>>
         }]
     };
     size::check_parse_cost(text).map_err(|problem| vec![problem])?;
-    let document = toml::de::DeTable::parse(text).map_err(to_syntax_error)?;
+    let document = DeTable::parse(text).map_err(to_syntax_error)?;
     if let Some(problem) = size::find_oversized(document.get_ref()) {
         return Err(vec![problem]);
     }
-    let mut problems = schema::check_keys(document.get_ref());
+    let mut problems = schema::check(document.get_ref());
     if problems.is_empty() {
-        let raw: raw::RawFile = toml::from_str(text).map_err(to_syntax_error)?;
-        match resolve::resolve(document.get_ref(), &raw, environment) {
+        let document = Spanned::new(document.span(), DeValue::Table(document.into_inner()));
+        match resolve::resolve(&document, environment) {
             Ok(file) => return Ok(file),
             Err(errors) => problems = errors,
         }
@@ -190,8 +191,7 @@ fn simplify_message(message: &str) -> String {
     let mut line = message.lines().collect::<Vec<_>>().join(", ");
     for (original, replacement) in [
         ("expected u32", "expected a whole number"),
-        ("expected u16", "expected a whole number"),
-        ("expected a map", "expected a table"),
+        ("expected u64", "expected a whole number"),
         ("invalid type: map", "invalid type: table"),
         ("expected a sequence", "expected a list in brackets"),
         ("expected a boolean", "expected true or false"),

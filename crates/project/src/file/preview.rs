@@ -4,8 +4,7 @@
 use temps_core::model::PreviewRules;
 use temps_core::previews::{DEFAULT_MAX_PREVIEWS, DEFAULT_REMOVE_AFTER, DEFAULT_SLEEP_AFTER};
 
-use super::raw;
-use super::validate::{Problems, millis_or};
+use super::entry::Entry;
 use crate::glob::matches_name;
 
 /// The resolved `[preview]` section.
@@ -43,23 +42,18 @@ impl PreviewSettings {
     }
 }
 
-pub(super) fn parse_settings(raw: &raw::Preview, problems: &mut Problems) -> PreviewSettings {
-    let defaults = PreviewSettings::default();
-    let branches =
-        raw.branches.as_ref().map(|patterns| patterns.iter().map(|rule| rule.get_ref().clone()).collect());
-    let parse_command = |subject: &str, value: &raw::OptionalText, problems: &mut Problems| {
-        value.as_ref().map(|command| problems.check_command(subject, command))
-    };
+pub(super) fn parse_settings(section: Entry<'_>) -> PreviewSettings {
+    let PreviewSettings { branches, rules } = PreviewSettings::default();
     PreviewSettings {
-        branches: branches.unwrap_or(defaults.branches),
+        branches: section.at("branches").read().unwrap_or(branches),
         rules: PreviewRules {
-            public: raw.public.as_ref().is_some_and(|public| *public.get_ref()),
-            sleep_after: millis_or(&raw.sleep_after, DEFAULT_SLEEP_AFTER),
-            remove_after: millis_or(&raw.remove_after, DEFAULT_REMOVE_AFTER),
-            limit: raw.limit.as_ref().map_or(DEFAULT_MAX_PREVIEWS, |limit| *limit.get_ref()),
-            create_command: parse_command("the `create` command", &raw.create, problems),
-            delete_command: parse_command("the `delete` command", &raw.delete, problems),
-            ..PreviewRules::default()
+            public: section.at("public").is_on(),
+            sleep_after: section.at("sleep_after").duration().unwrap_or(rules.sleep_after),
+            remove_after: section.at("remove_after").duration().unwrap_or(rules.remove_after),
+            limit: section.at("limit").read().unwrap_or(rules.limit),
+            create_command: section.get("create").map(|command| command.command("the `create` command")),
+            delete_command: section.get("delete").map(|command| command.command("the `delete` command")),
+            ..rules
         },
     }
 }

@@ -103,11 +103,11 @@ struct Location {
 
 impl Location {
     fn from_span(source: &str, span: &Range<usize>) -> Self {
-        let start = floor_char_boundary(source, span.start);
+        let start = source.floor_char_boundary(span.start);
         let text_before = &source[..start];
         let line_start = text_before.rfind('\n').map_or(0, |index| index + 1);
         let line_end = source[start..].find('\n').map_or(source.len(), |index| start + index);
-        let end = floor_char_boundary(source, span.end.max(start)).clamp(start, line_end);
+        let end = source.floor_char_boundary(span.end.max(start)).clamp(start, line_end);
         let to_printable = |text: &str| escape(text.trim_end_matches('\r')).replace('\t', " ");
         let line = &source[line_start..line_end];
         let redact_from = line.find('=').filter(|_| defines_variables(text_before, line));
@@ -115,13 +115,13 @@ impl Location {
             // The line may hold a secret value, and the error message may end up in a build log.
             Some(equals_index) => (
                 format!("{}= ***", &line[..equals_index]),
-                end.min(floor_char_boundary(source, start.max(line_start + equals_index + 5))),
+                end.min(source.floor_char_boundary(start.max(line_start + equals_index + 5))),
             ),
             None => (line.to_owned(), end),
         };
-        let from = floor_char_boundary(source, start.saturating_sub(CONTEXT_BYTES).max(line_start));
-        let to = floor_char_boundary(source, start + CONTEXT_BYTES);
-        let [first, last] = [from, to].map(|offset| floor_char_boundary(&line, offset - line_start));
+        let from = source.floor_char_boundary(start.saturating_sub(CONTEXT_BYTES).max(line_start));
+        let to = source.floor_char_boundary(start + CONTEXT_BYTES);
+        let [first, last] = [from, to].map(|offset| line.floor_char_boundary(offset - line_start));
         Self {
             line: text_before.matches('\n').count() + 1,
             column: source[line_start..start].chars().count() + 1,
@@ -141,12 +141,4 @@ fn defines_variables(text_before: &str, line: &str) -> bool {
     });
     let key = line.split('=').next().unwrap_or_default();
     !line.trim_start().starts_with('[') && (in_env_section || key.split('.').any(|part| part.trim() == "env"))
-}
-
-fn floor_char_boundary(source: &str, index: usize) -> usize {
-    let mut index = index.min(source.len());
-    while !source.is_char_boundary(index) {
-        index -= 1;
-    }
-    index
 }

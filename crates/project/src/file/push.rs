@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use temps_core::pushed_refs::DEFAULT_BRANCHES;
 
-use super::raw;
-use super::validate::Problems;
+use super::entry::Entry;
 use crate::glob::matches_name;
 
 pub use paths::PathFilter;
@@ -69,25 +68,19 @@ impl PushRules {
     }
 }
 
-pub(super) fn parse_rules(raw: &raw::Push, problems: &mut Problems) -> PushRules {
-    let mut parse_mapping = |table: &Option<raw::StringMap>, default: BTreeMap<String, String>| match table {
-        None => default,
-        Some(table) => {
-            let parse_rule = |(name, environment): (&toml::Spanned<String>, &toml::Spanned<String>)| {
-                problems.check_name("environment", environment);
-                (name.get_ref().clone(), environment.get_ref().clone())
-            };
-            table.iter().map(parse_rule).collect()
-        }
+pub(super) fn parse_rules(section: Entry<'_>) -> PushRules {
+    let parse_mapping = |table: Entry<'_>| {
+        table
+            .entries()
+            .map(|(name, environment)| (name.text().to_owned(), environment.name("environment")))
+            .collect()
     };
-    let defaults = PushRules::default();
-    let paths = raw.paths.iter().flatten().map(|path| path.get_ref().clone());
     PushRules {
-        branches: parse_mapping(&raw.branches, defaults.branches),
-        tags: parse_mapping(&raw.tags, defaults.tags),
-        paths: paths.collect(),
-        allow_missing_files: raw.allow_missing_files,
-        uses_default_branches: raw.branches.is_none(),
+        branches: section.get("branches").map_or(PushRules::default().branches, parse_mapping),
+        tags: parse_mapping(section.at("tags")),
+        paths: section.at("paths").read().unwrap_or_default(),
+        allow_missing_files: section.at("allow_missing_files").read(),
+        uses_default_branches: section.get("branches").is_none(),
     }
 }
 

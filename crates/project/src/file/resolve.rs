@@ -1,148 +1,134 @@
-//! Turns the raw file into a deployable specification: fills in defaults, applies an environment's overrides,
+//! Turns the checked file into a deployable specification: fills in defaults, applies an environment's overrides,
 //! and validates the result.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use temps_core::model::{NetworkRules, Placement, Redacted, RouteRules, Setting, Spec, Variables};
 use temps_core::names::is_secret_name;
 use temps_core::routing::links;
 use toml::Spanned;
-use toml::de::DeTable;
+use toml::de::DeValue;
 
+use super::entry::Entry;
 use super::problem::Problem;
-use super::validate::Problems;
 use super::{
     PRODUCTION, ProjectFile, assets, backup, build, canary, container, jobs, placement, preview, process,
-    push, raw, routing, settings, smoke_test, versions,
+    push, routing, settings, smoke_test, versions,
 };
 use crate::names;
 
 /// Resolves the file for one environment. Overrides for other environments are validated too.
 pub(super) fn resolve(
-    document: &DeTable<'_>,
-    raw: &raw::RawFile,
+    document: &Spanned<DeValue<'_>>,
     environment: &str,
 ) -> Result<ProjectFile, Vec<Problem>> {
-    let mut problems = Problems::default();
-    let project = raw.project.name.as_ref().map(|name| {
-        problems.check_name("project", name);
-        name.get_ref().clone()
-    });
-    let mut base_spec = Spec {
-        processes: process::parse_processes(raw, &mut problems),
-        routes: routing::merge_routes(RouteRules::default(), &raw.routes, &mut problems),
-        variables: parse_variables(&raw.env, &mut problems),
-        derived_variables: parse_derived_variables(&raw.derived_env, &mut problems),
-        secrets: parse_secrets(raw, &mut problems),
-        release: build::parse_release_command(raw.release.as_ref(), &mut problems),
-        schema: raw.schema.as_ref().and_then(|value| versions::parse_schema(value, &mut problems)),
-        volumes: placement::parse_volumes(&raw.volumes, &mut problems),
-        disposable: placement::parse_disposable(&raw.storage, &mut problems),
-        backup: raw.backup.as_ref().map(|section| backup::parse_rules(section, &mut problems)),
-        placement: placement::merge(&Placement::default(), &raw.placement, &mut problems),
-        network: parse_network(&raw.network),
-        assets: assets::parse_rules(&raw.assets, &mut problems),
-        ..Spec::default()
-    };
-    base_spec.smoke_test = smoke_test::parse(raw, &base_spec, &mut problems);
-    base_spec.jobs = jobs::parse_jobs(raw, &base_spec, &mut problems);
-    if let Err(reason) = links::check(&base_spec) {
-        let first_network_entry = raw.network.links.keys().chain(&raw.network.allow).next();
-        problems.0.push(Problem::new(first_network_entry.map(Spanned::span), reason));
+    let problems = RefCell::default();
+    let file = parse_file(Entry::root(document, &problems), environment);
+    let problems = problems.into_inner();
+    if !problems.is_empty() {
+        return Err(problems);
     }
-    settings::apply_settings(document, &mut base_spec, &mut problems);
-    canary::parse_canary(raw.deploy.canary.as_ref(), &mut base_spec.deploy, &mut problems);
-    let build = build::parse_build_rules(&raw.build, &mut problems);
-    let push = push::parse_rules(&raw.push, &mut problems);
-    let preview = preview::parse_settings(&raw.preview, &mut problems);
-    let files = container::parse_files(&raw.files, &mut problems);
-    let mut spec = base_spec.clone();
+    temps_core::limits::check_spec(&file.spec).map_err(|reason| vec![Problem::new(None, reason)])?;
+    Ok(file)
+}
+
+fn parse_file(root: Entry<'_>, environment: &str) -> ProjectFile {
+    let mut spec = parse_spec(root);
+    let base_processes = spec.processes.clone();
     let mut production_domains =
         if environment == PRODUCTION { Vec::new() } else { routing::take_domains(&mut spec.routes) };
-    let mut sets_affinity = raw.routes.affinity.is_some();
-    for (name, overrides) in &raw.environments {
-        problems.check_name("environment", name);
-        if name.get_ref() == environment {
-            spec = apply_overrides(spec, overrides, &mut problems);
-            if overrides.routes.domains.is_some() {
+    let mut sets_affinity = root.at("routes").get("affinity").is_some();
+    let mut environments = BTreeSet::new();
+    for (name, overrides) in root.at("environments").entries() {
+        environments.insert(name.name("environment"));
+        if name.text() == environment {
+            spec = apply_overrides(spec, overrides);
+            if overrides.at("routes").get("domains").is_some() {
                 production_domains.clear();
             }
-            sets_affinity |= overrides.routes.affinity.is_some();
+            sets_affinity |= overrides.at("routes").get("affinity").is_some();
         } else {
-            let processes = base_spec.processes.clone();
-            apply_overrides(Spec { processes, ..Spec::default() }, overrides, &mut problems);
+            apply_overrides(Spec { processes: base_processes.clone(), ..Spec::default() }, overrides);
         }
     }
     // Do not require the cluster to have a build secret that `temps.toml` defines as a variable, unless
     // `[secrets] required` lists it.
-    let required: BTreeSet<_> = raw.secrets.required.iter().flatten().map(Spanned::get_ref).collect();
+    let required: BTreeSet<_> = root.at("secrets").at("required").items().map(Entry::text).collect();
     spec.secrets.retain(|name| {
-        required.contains(name)
+        required.contains(name.as_str())
             || !spec.variables.contains_key(name) && !spec.derived_variables.contains_key(name)
     });
-    if problems.0.is_empty()
-        && let Err(reason) = temps_core::limits::check_spec(&spec)
-    {
-        problems.0.push(Problem::new(None, reason));
-    }
-    if problems.0.is_empty() {
-        let sets = |setting| settings::find_setting(document, setting).is_some();
-        let sections = raw.environments.keys().map(Spanned::get_ref);
-        let branches = push.branches.values().filter(|_| !push.uses_default_branches);
-        Ok(ProjectFile {
-            project,
-            environments: sections.chain(branches).chain(push.tags.values()).cloned().collect(),
-            build,
-            spec,
-            push,
-            preview,
-            files,
-            production_domains,
-            ignored_needs: raw.needs.ignore.iter().cloned().collect(),
-            sets_affinity,
-            sets_health_path: sets(Setting::HealthPath),
-            sets_overlap_drains: sets(Setting::OverlapDrains),
-        })
-    } else {
-        Err(problems.0)
+    let push = push::parse_rules(root.at("push"));
+    let branches = push.branches.values().filter(|_| !push.uses_default_branches);
+    environments.extend(branches.chain(push.tags.values()).cloned());
+    ProjectFile {
+        project: root.at("project").get("name").map(|name| name.name("project")),
+        environments,
+        build: build::parse_build_rules(root.at("build")),
+        spec,
+        push,
+        preview: preview::parse_settings(root.at("preview")),
+        files: container::parse_files(root.at("files")),
+        production_domains,
+        ignored_needs: root.at("needs").at("ignore").read().unwrap_or_default(),
+        sets_affinity,
+        sets_health_path: settings::find(root, Setting::HealthPath).is_some(),
+        sets_overlap_drains: settings::find(root, Setting::OverlapDrains).is_some(),
     }
 }
 
-/// Reads `[network]`: the projects that this project may connect to, and the projects that may connect to it.
-fn parse_network(raw: &raw::Network) -> NetworkRules {
-    let to_link = |(host, project): (&Spanned<String>, &Spanned<String>)| {
-        (host.get_ref().clone(), project.get_ref().clone())
+/// Reads the specification that all environments share.
+fn parse_spec(root: Entry<'_>) -> Spec {
+    let (links, allow) = (root.at("network").at("links"), root.at("network").at("allow"));
+    let mut spec = Spec {
+        processes: process::parse_processes(root.at("processes")),
+        routes: routing::merge_routes(RouteRules::default(), root.at("routes")),
+        variables: parse_variables(root.at("env")),
+        derived_variables: parse_derived_variables(root.at("derived_env")),
+        secrets: parse_secrets(root),
+        release: root.get("release").and_then(build::parse_release_command),
+        schema: root.get("schema").and_then(versions::parse_schema),
+        volumes: placement::parse_volumes(root.at("volumes")),
+        disposable: root.at("storage").at("disposable").items().map(placement::parse_disposable).collect(),
+        backup: root.get("backup").map(backup::parse_rules),
+        placement: placement::merge(Placement::default(), root.at("placement")),
+        network: NetworkRules { links: links.to_map(), allow: allow.read().unwrap_or_default() },
+        assets: assets::parse_rules(root.at("assets").at("directories")),
+        ..Spec::default()
     };
-    NetworkRules {
-        links: raw.links.iter().map(to_link).collect(),
-        allow: raw.allow.iter().map(|project| project.get_ref().clone()).collect(),
+    spec.smoke_test = root.get("smoke_test").and_then(|section| smoke_test::parse(section, &spec));
+    spec.jobs = jobs::parse_jobs(root.at("jobs"), &spec);
+    if let Err(reason) = links::check(&spec) {
+        links.names().chain(allow.items()).next().unwrap_or(links).report(reason);
     }
+    settings::apply_settings(root, &mut spec);
+    canary::parse_canary(root.at("deploy").at("canary"), &mut spec.deploy);
+    spec
 }
 
-fn parse_variables(raw: &raw::Variables, problems: &mut Problems) -> Variables {
+fn parse_variables(section: Entry<'_>) -> Variables {
     let mut variables = Variables::new();
-    for (name, value) in raw {
-        if let Err(reason) = names::check_variable_name(name.get_ref()) {
-            problems.report(name.span(), reason);
+    for (name, value) in section.entries() {
+        if let Err(reason) = names::check_variable_name(name.text()) {
+            name.report(reason);
         }
-        if value.get_ref().0.contains('\0') {
-            let message = format!(
-                "the value of {} contains a NUL character, which is not allowed in a variable",
-                name.get_ref()
-            );
-            problems.report(value.span(), message);
+        if value.text().contains('\0') {
+            let name = name.text();
+            value.report(format!(
+                "the value of {name} contains a NUL character, which is not allowed in a variable"
+            ));
         }
-        variables.insert(name.get_ref().clone(), Redacted(value.get_ref().0.clone()));
+        variables.insert(name.text().to_owned(), Redacted(value.text().to_owned()));
     }
     variables
 }
 
-fn parse_derived_variables(raw: &raw::StringMap, problems: &mut Problems) -> BTreeMap<String, String> {
-    let all =
-        raw.iter().map(|(name, template)| (name.get_ref().clone(), template.get_ref().clone())).collect();
-    for (name, template) in raw {
-        if let Err(reason) = temps_core::derived::check_template(name.get_ref(), template.get_ref(), &all) {
-            problems.report(template.span(), reason);
+fn parse_derived_variables(section: Entry<'_>) -> BTreeMap<String, String> {
+    let all = section.to_map();
+    for (name, template) in section.entries() {
+        if let Err(reason) = temps_core::derived::check_template(name.text(), template.text(), &all) {
+            template.report(reason);
         }
     }
     all
@@ -150,40 +136,34 @@ fn parse_derived_variables(raw: &raw::StringMap, problems: &mut Problems) -> BTr
 
 /// Reads the names of the required secrets. Each must be a name that `temps secrets set` accepts, either for
 /// a variable or for a file.
-fn parse_secrets(raw: &raw::RawFile, problems: &mut Problems) -> BTreeSet<String> {
-    let mut secret_names = BTreeSet::new();
-    for name in [&raw.secrets.required, &raw.build.secrets].into_iter().flatten().flatten() {
-        if !is_secret_name(name.get_ref()) {
-            problems.report(
-                name.span(),
-                format!(
-                    "\"{}\" cannot be the name of a secret: use only letters, digits, dots, dashes and underscores, and do not start with a dot",
-                    name.get_ref()
-                ),
-            );
-        }
-        secret_names.insert(name.get_ref().clone());
+fn parse_secrets(root: Entry<'_>) -> BTreeSet<String> {
+    let required = root.at("secrets").at("required");
+    let all = || required.items().chain(root.at("build").at("secrets").items());
+    for name in all().filter(|name| !is_secret_name(name.text())) {
+        name.report(format!(
+            "\"{}\" cannot be the name of a secret: use only letters, digits, dots, dashes and underscores, and do not start with a dot",
+            name.text()
+        ));
     }
-    for name in raw.secrets.required.iter().flatten() {
-        if let Some((variable, _)) = raw.env.get_key_value(name) {
-            problems.report(
-                variable.span(),
-                format!(
-                    "{} is a secret, so it cannot also have a value in [env]; remove it from [env]",
-                    name.get_ref()
-                ),
-            );
-        }
+    let required: BTreeSet<_> = required.items().map(Entry::text).collect();
+    for variable in root.at("env").names().filter(|variable| required.contains(variable.text())) {
+        let name = variable.text();
+        variable.report(format!(
+            "{name} is a secret, so it cannot also have a value in [env]; remove it from [env]"
+        ));
     }
-    secret_names
+    all().map(|name| name.text().to_owned()).collect()
 }
 
-fn apply_overrides(mut spec: Spec, overrides: &raw::Environment, problems: &mut Problems) -> Spec {
-    for (name, process_overrides) in &overrides.processes {
-        process::merge(&mut spec.processes, name, process_overrides, problems);
+fn apply_overrides(mut spec: Spec, overrides: Entry<'_>) -> Spec {
+    for (name, section) in overrides.at("processes").entries() {
+        match spec.processes.get_mut(name.text()) {
+            Some(process) => process::merge(process, section),
+            None => name.report(format!("there is no [processes.{}] to override", name.text())),
+        }
     }
-    spec.placement = placement::merge(&spec.placement, &overrides.placement, problems);
-    spec.routes = routing::merge_routes(spec.routes, &overrides.routes, problems);
-    spec.variables.extend(parse_variables(&overrides.env, problems));
+    spec.placement = placement::merge(spec.placement, overrides.at("placement"));
+    spec.routes = routing::merge_routes(spec.routes, overrides.at("routes"));
+    spec.variables.extend(parse_variables(overrides.at("env")));
     spec
 }

@@ -5,34 +5,31 @@ use std::collections::BTreeSet;
 use temps_core::model::{Https, RouteOptions, RouteRules};
 use temps_core::routing::host;
 use temps_core::text::parse;
-use toml::Spanned;
 
-use super::raw;
-use super::validate::Problems;
+use super::entry::Entry;
 use crate::invisible;
 
+const MAX_HSTS_SECONDS: u64 = 3 * 365 * 24 * 60 * 60;
+
 /// Applies the file's route settings on top of `base`.
-pub(super) fn merge_routes(base: RouteRules, raw: &raw::Routes, problems: &mut Problems) -> RouteRules {
-    if let Some(public) = raw.public.as_ref().filter(|public| !public.get_ref())
-        && raw.domains.as_ref().is_some_and(|domains| !domains.is_empty())
-    {
-        problems.report(
-            public.span(),
-            "an application with `domains` is public; remove either `domains` or `public = false`",
-        );
-    }
-    // An environment's `public = false` also applies to the domains that it would inherit.
-    let mut base = base;
-    if raw.public.as_ref().is_some_and(|public| !public.get_ref()) {
+pub(super) fn merge_routes(mut base: RouteRules, section: Entry<'_>) -> RouteRules {
+    let public = section.at("public");
+    if public.read() == Some(false) {
+        if section.at("domains").items().next().is_some() {
+            public.report(
+                "an application with `domains` is public; remove either `domains` or `public = false`",
+            );
+        }
+        // An environment's `public = false` also applies to the domains that it would inherit.
         take_domains(&mut base);
     }
     RouteRules {
-        domains: raw.domains.as_ref().map_or(base.domains, |value| parse_domains(value, problems)),
-        path_prefix: parse_path_prefix(raw, problems).unwrap_or(base.path_prefix),
-        https: raw.https.as_ref().map_or(base.https, |value| parse_https(value, problems)),
-        hsts: raw.hsts.as_ref().map_or(base.hsts, |value| parse_hsts(value, problems)),
-        options: merge_options(base.options, raw, problems),
-        public: raw.public.as_ref().map(|value| *value.get_ref()).or(base.public),
+        domains: section.get("domains").map_or(base.domains, parse_domains),
+        path_prefix: section.get("path_prefix").map_or(base.path_prefix, parse_path_prefix),
+        https: section.get("https").map_or(base.https, parse_https),
+        hsts: section.get("hsts").map_or(base.hsts, parse_hsts),
+        options: merge_options(base.options, section),
+        public: public.read().or(base.public),
     }
 }
 
@@ -41,85 +38,77 @@ pub(super) fn take_domains(routes: &mut RouteRules) -> Vec<String> {
     routes.domains.drain(..).chain(routes.options.redirect_from.drain(..)).collect()
 }
 
-fn merge_options(base: RouteOptions, raw: &raw::Routes, problems: &mut Problems) -> RouteOptions {
-    let to_strings = |value: &Vec<Spanned<String>>| value.iter().map(|text| text.get_ref().clone()).collect();
+fn merge_options(base: RouteOptions, section: Entry<'_>) -> RouteOptions {
     RouteOptions {
-        redirect_from: raw
-            .redirect_from
-            .as_ref()
-            .map_or(base.redirect_from, |value| parse_domains(value, problems)),
-        strip_prefix: raw.strip_prefix.as_ref().map_or(base.strip_prefix, |value| *value.get_ref()),
-        allow: raw.allow.as_ref().map_or(base.allow, to_strings),
-        basic_auth: raw.basic_auth.as_ref().map(|value| value.get_ref().clone()).or(base.basic_auth),
-        affinity: raw.affinity.as_ref().map_or(base.affinity, |value| *value.get_ref()),
-        compress: raw.compress.as_ref().map_or(base.compress, |value| *value.get_ref()),
-        pass_authorization: raw.pass_authorization.or(base.pass_authorization),
-        allow_preflight: raw.allow_preflight.unwrap_or(base.allow_preflight),
-        rewrite_redirects: raw.rewrite_redirects.or(base.rewrite_redirects),
+        redirect_from: section.get("redirect_from").map_or(base.redirect_from, parse_domains),
+        strip_prefix: section.at("strip_prefix").read().unwrap_or(base.strip_prefix),
+        allow: section.at("allow").read().unwrap_or(base.allow),
+        basic_auth: section.at("basic_auth").read().or(base.basic_auth),
+        affinity: section.at("affinity").read().unwrap_or(base.affinity),
+        compress: section.at("compress").read().unwrap_or(base.compress),
+        pass_authorization: section.at("pass_authorization").read().or(base.pass_authorization),
+        allow_preflight: section.at("allow_preflight").read().unwrap_or(base.allow_preflight),
+        rewrite_redirects: section.at("rewrite_redirects").read().or(base.rewrite_redirects),
     }
 }
 
-fn parse_domains(value: &[Spanned<String>], problems: &mut Problems) -> Vec<String> {
+fn parse_domains(list: Entry<'_>) -> Vec<String> {
     let mut seen_hosts = BTreeSet::new();
     let mut hosts = Vec::new();
-    for domain in value {
-        let host = normalize_host(domain, problems);
+    for domain in list.items() {
+        let host = normalize_host(domain);
         // IDNA turns a no-break space into a plain one, which only the cluster would reject.
-        if host != *domain.get_ref()
+        if host != domain.text()
             && host.contains(' ')
-            && let Some(description) = invisible::describe_first(domain.get_ref())
+            && let Some(description) = invisible::describe_first(domain.text())
         {
-            problems.report(domain.span(), format!("in this domain, {description}"));
+            domain.report(format!("in this domain, {description}"));
         }
         if seen_hosts.insert(host.clone()) {
             hosts.push(host);
         } else {
-            problems.report(domain.span(), format!("the domain \"{host}\" is listed twice"));
+            domain.report(format!("the domain \"{host}\" is listed twice"));
         }
     }
     hosts
 }
 
-fn parse_path_prefix(raw: &raw::Routes, problems: &mut Problems) -> Option<String> {
-    let prefix = raw.path_prefix.as_ref()?;
-    if let Err(error) = parse::url_path("path_prefix", prefix.get_ref()) {
-        problems.report_parse_error(prefix.span(), error);
+fn parse_path_prefix(prefix: Entry<'_>) -> String {
+    if let Err(error) = parse::url_path("path_prefix", prefix.text()) {
+        prefix.report_parse_error(error);
     }
-    if prefix.get_ref().contains(['?', '#']) {
-        problems.report(prefix.span(), "`path_prefix` must be a path without `?` or `#`");
+    if prefix.text().contains(['?', '#']) {
+        prefix.report("`path_prefix` must be a path without `?` or `#`");
     }
-    let trimmed_prefix = prefix.get_ref().trim_end_matches('/');
-    Some(if trimmed_prefix.is_empty() { "/".to_owned() } else { trimmed_prefix.to_owned() })
+    let trimmed_prefix = prefix.text().trim_end_matches('/');
+    if trimmed_prefix.is_empty() { "/".to_owned() } else { trimmed_prefix.to_owned() }
 }
 
-fn parse_https(value: &Spanned<String>, problems: &mut Problems) -> Https {
-    match value.get_ref().as_str() {
+fn parse_https(entry: Entry<'_>) -> Https {
+    match entry.text() {
         "redirect" => Https::Redirect,
         "optional" => Https::Optional,
         other => {
-            problems
-                .report(value.span(), format!("`https` must be \"redirect\" or \"optional\", not {other:?}"));
+            entry.report(format!("`https` must be \"redirect\" or \"optional\", not {other:?}"));
             Https::default()
         }
     }
 }
 
 /// Reads the HSTS `max-age` in seconds. Zero disables the header.
-fn parse_hsts(value: &Spanned<u64>, problems: &mut Problems) -> Option<u64> {
-    let seconds = *value.get_ref();
+fn parse_hsts(entry: Entry<'_>) -> Option<u64> {
+    let seconds: u64 = entry.read()?;
     if seconds > MAX_HSTS_SECONDS {
-        problems
-            .report(value.span(), format!("`hsts` must be at most {MAX_HSTS_SECONDS} seconds (three years)"));
+        entry.report(format!("`hsts` must be at most {MAX_HSTS_SECONDS} seconds (three years)"));
     }
-    Some(seconds).filter(|seconds| *seconds > 0)
+    (seconds > 0).then_some(seconds)
 }
 
-const MAX_HSTS_SECONDS: u64 = 3 * 365 * 24 * 60 * 60;
-
-pub(super) fn normalize_host(value: &Spanned<String>, problems: &mut Problems) -> String {
-    host::normalise_pattern(value.get_ref()).unwrap_or_else(|reason| {
-        let reason = invisible::describe_first(value.get_ref()).unwrap_or_else(|| reason.to_string());
-        problems.report(value.span(), format!("\"{}\": {reason}", value.get_ref()));
-        value.get_ref().clone()
+fn normalize_host(entry: Entry<'_>) -> String {
+    let text = entry.text();
+    host::normalise_pattern(text).unwrap_or_else(|reason| {
+        let reason = invisible::describe_first(text).unwrap_or_else(|| reason.to_string());
+        entry.report(format!("\"{text}\": {reason}"));
+        text.to_owned()
     })
 }

@@ -9,7 +9,7 @@ use crate::parse_cost::{self, MAX_PARSED_BYTES};
 /// Maximum number of environments. It limits memory, because validation copies all processes per environment.
 const MAX_ENVIRONMENTS: usize = 256;
 
-/// Fails if parsing `text` needs too much memory. The estimate is doubled, because two parsed copies coexist.
+/// Fails if parsing `text` needs too much memory. The estimate is doubled, because reading a value copies it.
 pub(super) fn check_parse_cost(text: &str) -> Result<(), Problem> {
     if 2 * parse_cost::estimate("temps.toml", text) <= MAX_PARSED_BYTES {
         return Ok(());

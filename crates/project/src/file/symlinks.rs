@@ -2,30 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::validate::Problems;
-use super::{BuildRules, raw};
+use super::BuildRules;
+use super::entry::Entry;
 use crate::dockerfile::{Dockerfile, resolve};
 use crate::pattern::is_match;
 
-pub(super) fn parse(raw: &raw::Build, problems: &mut Problems) -> BTreeMap<String, String> {
+pub(super) fn parse(build: Entry<'_>) -> BTreeMap<String, String> {
     let is_plain = |path: &str| is_match(r"^/[\w./-]+$", path) && resolve("", path) == path;
-    let mut links = BTreeMap::new();
-    for (path, target) in &raw.symlinks {
-        let (path, span, target) = (path.get_ref(), target.span(), target.get_ref());
+    for (path, entry) in build.at("symlinks").entries() {
+        let (path, target) = (path.text(), entry.text());
         if !is_plain(path) || !is_plain(target) || path == target {
             let message = "a link needs two different absolute paths of letters, digits, `.`, `-` and `_`";
-            problems.report_with_help(
-                span,
-                message,
-                "for example:  \"/app/db.sqlite3\" = \"/data/db.sqlite3\"",
-            );
-        } else if raw.image.is_some() || raw.target.is_some() {
+            entry.report_with_help(message, "for example:  \"/app/db.sqlite3\" = \"/data/db.sqlite3\"");
+        } else if build.get("image").or(build.get("target")).is_some() {
             let message = "links are added to the last stage of a Dockerfile, so they have no effect with `image` or `target`";
-            problems.report_with_help(span, message, "create the link in the image's Dockerfile");
+            entry.report_with_help(message, "create the link in the image's Dockerfile");
         }
-        links.insert(path.clone(), target.clone());
     }
-    links
+    build.at("symlinks").to_map()
 }
 
 impl BuildRules {

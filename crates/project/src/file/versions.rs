@@ -1,27 +1,22 @@
 //! Reads `[schema]`: the database schema versions that a release supports.
 
 use temps_core::model::Schema;
-use toml::Spanned;
 
-use super::raw;
-use super::validate::Problems;
+use super::entry::Entry;
 
-pub(super) fn parse_schema(raw: &Spanned<raw::Schema>, problems: &mut Problems) -> Option<Schema> {
-    let raw::Schema { provides, requires } = raw.get_ref();
-    let Some(provides) = provides else {
+pub(super) fn parse_schema(section: Entry<'_>) -> Option<Schema> {
+    let Some(version) = section.at("provides").read() else {
         let help =
             "specify the schema version that this release's migrations produce, such as `provides = 12`";
-        problems.report_with_help(raw.span(), "[schema] needs `provides`", help);
+        section.report_with_help("[schema] needs `provides`", help);
         return None;
     };
-    let version = *provides.get_ref();
-    let Some(requires) = requires else {
+    let Some(requires) = section.get("requires") else {
         return Some(Schema { provides: version, min: version, max: version });
     };
-    let Some((min, max)) = parse_range(requires.get_ref()) else {
-        let message = format!("\"{}\" is not a range of versions", requires.get_ref());
-        problems.report_with_help(
-            requires.span(),
+    let Some((min, max)) = parse_range(requires.text()) else {
+        let message = format!("\"{}\" is not a range of versions", requires.text());
+        requires.report_with_help(
             message,
             "use a range such as `requires = \"11..12\"`, which supports versions 11 and 12",
         );
@@ -30,7 +25,7 @@ pub(super) fn parse_schema(raw: &Spanned<raw::Schema>, problems: &mut Problems) 
     if !(min..=max).contains(&version) {
         let message =
             format!("`requires` does not include schema version {version}, which this release provides");
-        problems.report_with_help(requires.span(), message, format!("`requires` must include {version}"));
+        requires.report_with_help(message, format!("`requires` must include {version}"));
     }
     Some(Schema { provides: version, min, max })
 }

@@ -10,6 +10,7 @@ use super::files::read_small_file;
 use super::limits::Budget;
 use super::placeholder::{self, Part};
 use super::values::join_path;
+use crate::dockerfile::{Dockerfile, Stage};
 use crate::file::DOCKERFILE;
 
 /// Official images whose entry point, if any, only runs the command that follows it.
@@ -132,9 +133,14 @@ impl Draft {
         root.join(join_path(&self.directory, context.unwrap_or(".")))
     }
 
-    pub(super) fn read_dockerfile(&self, root: &Path) -> Option<String> {
-        let name = self.get("build", "dockerfile").and_then(toml::Value::as_str).unwrap_or(DOCKERFILE);
-        read_small_file(&self.build_context(root).join(name), MAX_DOCKERFILE_BYTES, &mut Budget::default())
+    /// Returns the settings of the image that the project's Dockerfile builds.
+    pub(super) fn read_image(&self, root: &Path) -> Option<Stage> {
+        let setting = |key| self.get("build", key).and_then(toml::Value::as_str);
+        let path = self.build_context(root).join(setting("dockerfile").unwrap_or(DOCKERFILE));
+        let text = read_small_file(&path, MAX_DOCKERFILE_BYTES, &mut Budget::default())?;
+        let arguments = self.get("build", "args").and_then(|table| table.clone().try_into().ok());
+        let target = setting("target").map(str::to_lowercase);
+        Some(Dockerfile::parse_with_arguments(&text, target.as_deref(), &arguments.unwrap_or_default()).image)
     }
 
     /// Returns `false` if the image is known to run any command as it is. `root` is the application's directory.
@@ -143,25 +149,12 @@ impl Draft {
         if setting("image").is_some() {
             return true;
         }
-        let Some(dockerfile) = self.read_dockerfile(root) else {
+        let Some(image) = self.read_image(root) else {
             // Without a Dockerfile, one is generated.
             return setting("dockerfile").is_some() || self.build_context(root).join(DOCKERFILE).exists();
         };
-        let mut stages = Vec::new();
-        dockerfile.to_ascii_lowercase().lines().any(|line| {
-            let words: Vec<_> = line.split_whitespace().filter(|word| !word.starts_with("--")).collect();
-            match words[..] {
-                ["entrypoint", ..] => true,
-                ["from", image, ref rest @ ..] => {
-                    let image = image.trim_start_matches("docker.io/").trim_start_matches("library/");
-                    let image = image.split([':', '@']).next().unwrap_or(image);
-                    let is_plain = PLAIN_IMAGES.contains(&image) || stages.contains(&image);
-                    stages.extend(rest.last().copied());
-                    !is_plain
-                }
-                _ => false,
-            }
-        })
+        let base = image.base.trim_start_matches("docker.io/").trim_start_matches("library/");
+        !image.entrypoint.is_empty() || !PLAIN_IMAGES.contains(&base.split([':', '@']).next().unwrap_or(base))
     }
 }
 

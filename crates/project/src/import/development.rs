@@ -94,31 +94,16 @@ fn command_signs(draft: &Draft, root: &Path) -> Vec<String> {
     };
     let is_built = draft.get("build", "image").is_none();
     let package: serde_json::Value = is_built.then(read_package).flatten().unwrap_or_default();
-    let dockerfile = is_built.then(|| draft.read_dockerfile(root)).flatten().unwrap_or_default();
-    let default = stage_command(&dockerfile, draft.get("build", "target").and_then(Value::as_str));
+    let image = is_built.then(|| draft.read_image(root)).flatten().unwrap_or_default();
     let processes = draft.table.get("processes").and_then(Value::as_table).into_iter().flatten();
     let to_sign = |(name, process): (&String, &Value)| {
         let entrypoint = process.get("entrypoint").and_then(Value::as_array).into_iter().flatten();
         let parts: Vec<_> = entrypoint.chain(process.get("command")).filter_map(Value::as_str).collect();
-        let line = if parts.is_empty() { default.to_owned() } else { parts.join(" ") };
+        let line = if parts.is_empty() { image.command.clone() } else { parts.join(" ") };
         let sign = find_sign(&line, &package["scripts"])?;
         Some(format!("[{}] runs {sign}", process_section(name)))
     };
     processes.filter_map(to_sign).collect()
-}
-
-/// Returns the `CMD` of the build stage named `target`, or of the last stage if none has that name.
-fn stage_command<'a>(dockerfile: &'a str, target: Option<&str>) -> &'a str {
-    let (mut command, mut is_target) = ("", false);
-    for (instruction, rest) in dockerfile.lines().filter_map(|line| line.trim().split_once(' ')) {
-        match instruction.to_ascii_uppercase().as_str() {
-            "FROM" if is_target => break,
-            "FROM" => (command, is_target) = ("", rest.split_whitespace().last() == target),
-            "CMD" => command = rest,
-            _ => {}
-        }
-    }
-    command
 }
 
 /// Searches `line`, and the package scripts that it runs, for a development command. Returns a short

@@ -11,6 +11,7 @@ use super::draft::{Draft, process_section};
 use super::files::Repository;
 use super::managed::Offer;
 use super::node::Node;
+use crate::detect::procfile;
 use crate::file::DOCKERFILE;
 use crate::names::slugify;
 
@@ -87,12 +88,7 @@ fn parse_procfile<'a>(draft: &mut Draft, text: &'a str) -> Result<BTreeMap<&'a s
     for (line, number) in
         text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
     {
-        let is_name = |name: &str| {
-            !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-        };
-        let entry = line.split_once(':').map(|(name, command)| (name.trim(), command.trim()));
-        let Some((name, command)) = entry.filter(|(name, command)| is_name(name) && !command.is_empty())
-        else {
+        let Some((name, command)) = procfile::parse_line(line) else {
             return Err(format!("line {number} of the Procfile is not of the form NAME: COMMAND"));
         };
         if commands.insert(name, command).is_some() {

@@ -9,8 +9,6 @@ const HEADER: &str = "# `temps deploy --dry-run --all-settings` also shows the d
 const VARIABLES_HEADER: &str =
     "# The project names these variables, and the list can be incomplete. Set those that production needs.
 # This file gets committed, so set secrets with `temps secrets set NAME`.\n";
-/// Sections that are invalid without a `command`.
-const SECTIONS_WITH_COMMAND: [&str; 3] = ["processes", "release", "jobs"];
 const NAMES_PER_LINE: usize = 4;
 /// The order of the sections, by the first part of their names.
 const ORDER: [&str; 10] = [
@@ -56,18 +54,11 @@ impl Document {
         });
         let mut text = HEADER.to_owned();
         for section in lines.chunk_by(|first, second| first.0.section == second.0.section) {
-            // Comment out a section header only if the section would be invalid without its commented-out
-            // `command`. Other headers stay, so that a line uncommented later is in the right section.
-            let name = &section[0].0.section;
-            let is_off = SECTIONS_WITH_COMMAND.iter().any(|start| name.starts_with(start))
-                && !section.iter().any(|(setting, _)| setting.is_certain());
-            text.extend([if is_off { "\n# [" } else { "\n[" }, name, "]\n"]);
+            text.extend(["\n[", &section[0].0.section, "]\n"]);
             for (setting, comment) in section {
                 let line = match setting.certainty {
                     Certainty::Certain => setting.line(),
-                    Certainty::Waiting(_) | Certainty::Guess => {
-                        format!("# {}", setting.line().replace('\n', "\n# "))
-                    }
+                    Certainty::Waiting(_) => format!("# {}", setting.line().replace('\n', "\n# ")),
                 };
                 text.extend([&*line, if comment.is_empty() { "" } else { "  # " }, comment, "\n"]);
             }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::detect::{Tree, procfile_entries};
+use crate::detect::{Tree, procfile};
 use crate::dockerfile::join_command;
 use crate::import::limits::Budget;
 use crate::import::node::Node;
@@ -42,7 +42,7 @@ pub(super) struct Platforms<'a> {
 impl<'a> Platforms<'a> {
     pub(super) fn read(tree: &'a Tree) -> Self {
         let mut platforms = Self::default();
-        for (name, command) in procfile_entries(tree) {
+        for (name, command) in procfile::entries(tree) {
             platforms.add_command("Procfile", name, Some(command));
         }
         let mut unread_files = BTreeMap::new();

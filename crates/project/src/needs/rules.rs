@@ -25,14 +25,13 @@ use super::{NamedVariable, Need, Remedy, Report};
 use crate::pattern::{capture, is_match};
 
 /// The rules, in running order. Order matters: a rule skips variables that an earlier rule has handled.
-const RULES: [fn(&Project<'_>, &mut Findings); 12] = [
+const RULES: [fn(&Project<'_>, &mut Findings); 11] = [
     server::check,
     image::check,
     database::check,
     redis::check,
     storage::check,
     migrations::check,
-    migrations::check_seeds,
     workers::check,
     keys::check,
     address::check,
@@ -68,7 +67,7 @@ pub(super) fn apply(project: &Project<'_>) -> Report {
     let is_static_site = project.dockerfile.image.base.starts_with("nginx");
     if is_static_site {
         storage::check_declared_volumes(project, &mut findings);
-        build::check_static_site(project, &mut findings);
+        build::check_unstarted_server(project, &mut findings);
     } else {
         RULES.iter().for_each(|rule| rule(project, &mut findings));
         findings.report.variables = remaining_variables(project, &findings);

@@ -72,18 +72,13 @@ impl Example {
         }
         let advised = file.needs.iter().filter(|need| matches!(need.remedies[..], [Remedy::Advice(_)]));
         assert_eq!(
-            self.unmet(&accept_guesses(&text), &variables),
+            self.unmet(&text, &variables),
             Vec::from_iter(advised.map(|need| &*need.name)).join(" "),
             "{}",
             file.text
         );
         file
     }
-}
-
-fn accept_guesses(text: &str) -> String {
-    let is_guess = |line: &str| line.starts_with("# [") || line.ends_with(" a guess");
-    text.lines().flat_map(|line| [if is_guess(line) { &line[2..] } else { line }, "\n"]).collect()
 }
 
 /// Compiles every raw string of the rules. Patterns are compiled lazily, so an invalid one could otherwise go

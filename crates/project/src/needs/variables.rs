@@ -8,7 +8,8 @@ use super::code;
 use super::platforms::Stated;
 use super::project::Clue::{self, Code, Package};
 use super::project::Project;
-use crate::pattern::{Pattern, capture, capture_all, find, find_all, is_match};
+use crate::dotenv;
+use crate::pattern::{Pattern, capture_all, find_all, is_match};
 
 /// Matches env files such as `.env.example`. Never write or show their values; use them only as evidence. The
 /// file may be a developer's own, with secrets and with settings that are wrong in production.
@@ -184,7 +185,10 @@ pub(super) fn collect<'a>(project: &Project<'a>) -> BTreeMap<String, Variable<'a
     }
     let files = project.paths.iter().filter(|path| is_match(ENV_FILE, path) && !path.contains("test"));
     for path in files.copied().take(MAX_EXAMPLE_FILES) {
-        variables.add_examples(path, tree.text(path));
+        // Skip invalid entries, because example files often have placeholders.
+        for entry in dotenv::entries(tree.text(path)).flatten() {
+            variables.add_example(entry.name, Stated { path, value: entry.template }, entry.context);
+        }
     }
     for (name, example) in &project.platforms.variables {
         variables.add_example(name, example.clone(), "");
@@ -201,7 +205,8 @@ pub(super) fn collect<'a>(project: &Project<'a>) -> BTreeMap<String, Variable<'a
         variables.entry(name).into_iter().for_each(|variable| variable.image_value = Some(value.to_owned()));
     }
     if tree.is_uploaded(".env.production") && tree.has_file("package.json") {
-        for name in capture_all(r"(?m)^(\w*(?:PUBLIC|VITE|_APP)_\w+)=", tree.text(".env.production")) {
+        let names = dotenv::entries(tree.text(".env.production")).flatten().map(|entry| entry.name);
+        for name in names.filter(|name| is_match(r"(PUBLIC|VITE|_APP)_\w", name)) {
             variables.entry(name).into_iter().for_each(|variable| variable.is_in_production_file = true);
         }
     }
@@ -229,29 +234,6 @@ impl<'a> Variables<'a> {
         {
             variable.examples.push(example);
             variable.comments.push_str(comments);
-        }
-    }
-
-    /// Reads an example env file line by line, because a strict parser would reject its placeholders.
-    fn add_examples(&mut self, path: &'a str, text: &str) {
-        let mut comments = String::new();
-        let mut lines = text.lines().map(str::trim);
-        while let Some(line) = lines.next() {
-            comments.extend([line, "\n"]);
-            if let Some(found) = find(r"^(?:export +)?(\w+) *=(.*)", line) {
-                let [name, value, _] = found.groups;
-                let quoted = capture(r#"^ *"([^"]*)""#, value).or(capture(r"^ *'([^']*)'", value));
-                // Skip the rest of a multi-line value, such as a private key, so that none of its lines is
-                // mistaken for a name.
-                if let Some(quote) = capture(r#"^ *(["'])"#, value).filter(|_| quoted.is_none()) {
-                    lines.find(|line| line.contains(quote));
-                }
-                let value = quoted.or(value.split(" #").next()).unwrap_or_default().trim().to_owned();
-                self.add_example(name, Stated { path, value }, &comments);
-            }
-            if !line.starts_with('#') {
-                comments.clear();
-            }
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::settings::Target;
 
 const HELP: &str =
     "Detects how to build the application and what it needs, such as a database, migrations, volumes
-and secret keys. It writes what is certain, and its guesses as comments. Without --provision or
+and secret keys. It writes what is certain, and lists the other needs. Without --provision or
 --interactive, it asks nothing and needs no cluster. It changes no file but temps.toml.
 
 Examples:
@@ -190,7 +190,7 @@ fn write(
             let plan = application.describe(&file.needs);
             console
                 .screen
-                .note(&format!("It needs the following. The settings are in the file, as comments if they are guesses or wait for --provision.\n{plan}"));
+                .note(&format!("It needs the following. The settings are in the file, as comments if they wait for --provision.\n{plan}"));
         }
         if !file.variables.is_empty() {
             console.screen.note("- the end of the file lists the variables that the project names; set those that production needs");

@@ -4,6 +4,7 @@ use super::frameworks::{Framework, Interface};
 use super::{Project, split_after_slash};
 use crate::detect::compiled::join;
 use crate::detect::{Report, is_safe_path};
+use crate::dotenv;
 
 /// The usual files of an application, in order of preference. Other files follow, shallowest first.
 const USUAL_FILES: [&str; 9] = [
@@ -119,11 +120,10 @@ impl<'a> Application<'a> {
     /// itself.
     pub(super) fn flask_app(&self, project: &Project<'_>) -> Option<String> {
         let files = project.tree.uploaded_files(&[".env", ".flaskenv"]);
-        let mut lines = files.into_iter().flat_map(|path| project.code(path));
         // Copy `FLASK_APP` out of the env files, because Flask reads them only with python-dotenv installed.
-        if let Some((_, value)) = lines.find_map(|line| line.split_once("FLASK_APP")) {
-            let value = value.trim_matches([' ', '=', '"', '\'']);
-            return value.split(':').all(is_safe_path).then(|| value.to_owned());
+        if let Some(value) = files.iter().find_map(|path| dotenv::value(project.tree.text(path), "FLASK_APP"))
+        {
+            return value.split(':').all(is_safe_path).then_some(value);
         }
         let (directory, module) = self.module(project);
         let is_found = ["app.py", "wsgi.py"].iter().any(|path| project.tree.has_file(path));

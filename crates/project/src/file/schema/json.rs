@@ -59,13 +59,13 @@ fn describe_value(kind: &ValueKind, default: &Value) -> Value {
     let text_matching = |pattern: &str| json!({ "type": "string", "pattern": pattern });
     let map_of = |schema: Value| json!({ "type": "object", "additionalProperties": schema });
     let mut schema = match kind {
-        ValueKind::Text => json!({ "type": "string" }),
+        ValueKind::Text | ValueKind::Variable => json!({ "type": "string" }),
         ValueKind::Flag => json!({ "type": "boolean" }),
-        ValueKind::Number => json!({ "type": "integer", "minimum": 0 }),
+        ValueKind::Number | ValueKind::LargeNumber => json!({ "type": "integer", "minimum": 0 }),
         ValueKind::Duration => text_matching("^([0-9]+(ms|s|m|h|d))+$"),
         ValueKind::Memory => text_matching("^[0-9]+[KMG](iB)?$"),
         ValueKind::Percent => text_matching(r"^[0-9]+(\.[0-9]+)?%$"),
-        ValueKind::NumberOrText => json!({ "type": ["number", "string"] }),
+        ValueKind::Cpus | ValueKind::Status => json!({ "type": ["number", "string"] }),
         ValueKind::CommandLine => json!({ "type": ["string", "array"], "items": { "type": "string" } }),
         ValueKind::OneOf(names) => json!({ "type": "string", "enum": names }),
         ValueKind::List(item) => json!({ "type": "array", "items": describe_value(item, &Value::Null) }),

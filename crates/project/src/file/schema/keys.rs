@@ -3,8 +3,8 @@
 use temps_core::model::{Setting, SettingKind, Strategy};
 
 use super::ValueKind::{
-    CommandLine, Duration, Flag, Memory, NamedTables, Number, NumberOrText, OneOf, Percent, Table, Text,
-    Unsupported,
+    CommandLine, Cpus, Duration, Flag, LargeNumber, Memory, NamedTables, Number, OneOf, Percent, Status, Table,
+    Text, Unsupported, Variable,
 };
 use super::{Key, ValueKind};
 use crate::file::Builder;
@@ -33,7 +33,7 @@ pub(super) fn root() -> Vec<Key> {
         key("preview", Table(preview()), "Previews: temporary environments for branches and pull requests."),
         key("files", map(Text), "Text files to add to containers. Maps each path in the container to a source file in this directory."),
         key("secrets", Table(vec![key("required", list(Text), "A deployment is refused until each of these secrets is set.")]), "The secrets that the application needs."),
-        key("env", map(Text), "Environment variables. `temps env set` overrides them."),
+        key("env", map(Variable), "Environment variables. `temps env set` overrides them."),
         key("derived_env", map(Text), "Environment variables whose values refer to other variables, with placeholders such as `${TEMPS_URL}`."),
         key("environments", NamedTables(environment()), "Overrides for individual environments, one section each."),
     ]
@@ -46,7 +46,7 @@ fn build() -> Vec<Key> {
         key("dockerfile", Text, "The Dockerfile, relative to the context. The default is `Dockerfile` beside this file."),
         key("builder", OneOf(Builder::variants().into_iter().map(Builder::name).collect()), "How the directory is built. By default, this is detected from its files. `bundle` builds no image, and runs the uploaded files without containers."),
         key("timeout", Duration, "The build timeout."),
-        key("args", map(Text), "Values for the Dockerfile's ARG lines. Anyone who has the image can read them, so do not put secrets here."),
+        key("args", map(Variable), "Values for the Dockerfile's ARG lines. Anyone who has the image can read them, so do not put secrets here."),
         key("target", Text, "The stage of the Dockerfile to build. The default is the last stage."),
         key("secrets", list(Text), "Secrets and variables that build steps can read, but that are not stored in the image."),
         key("pull", Flag, "Whether each build pulls newer versions of the base images.").with_default(false),
@@ -87,7 +87,7 @@ fn process() -> Vec<Key> {
         key("init", Flag, "Whether to run a small init process that reaps zombie processes. The default is true, unless the image has its own init process."),
         key("shm", Memory, "The size of /dev/shm. The default is 1G."),
         key("tmpfs", list(Text), "In-memory directories, such as `/tmp:64M`."),
-        key("ulimits", map(Number), "Resource limits, such as `nofile`. By default, `nofile` is at least 65,536, if the container engine's hard limit allows that."),
+        key("ulimits", map(LargeNumber), "Resource limits, such as `nofile`. By default, `nofile` is at least 65,536, if the container engine's hard limit allows that."),
         key("extra_hosts", map(Text), "Extra entries for /etc/hosts. Maps each host name to its address."),
         privileged_key("privileged"),
         privileged_key("devices"),
@@ -131,7 +131,7 @@ fn smoke_test() -> Vec<Key> {
 
 fn schema() -> Vec<Key> {
     vec![
-        key("provides", Number, "The version that the database schema has after the release command has run."),
+        key("provides", LargeNumber, "The version that the database schema has after the release command has run."),
         key("requires", Text, "The schema versions that this release is compatible with, such as `11..12`. The default is only the version in `provides`."),
     ]
 }
@@ -142,7 +142,7 @@ fn routes() -> Vec<Key> {
         key("public", Flag, "Whether the application has its default address under the cluster's domain. The default is true, except for an application with `allow` under `[network]` that sets none of `domains`, `path_prefix`, `allow` and `basic_auth` here."),
         key("path_prefix", Text, "Only requests whose path is below this prefix are routed to the application."),
         key("https", OneOf(vec!["redirect", "optional"]), "Whether plain HTTP is redirected to HTTPS, or served as well."),
-        key("hsts", Number, "The `max-age` of the Strict-Transport-Security header, in seconds. Browsers use only HTTPS for that long. 0 omits the header.").with_default(0),
+        key("hsts", LargeNumber, "The `max-age` of the Strict-Transport-Security header, in seconds. Browsers use only HTTPS for that long. 0 omits the header.").with_default(0),
         key("redirect_from", list(Text), "Domains that redirect to the first of `domains`."),
         key("strip_prefix", Flag, "Whether `path_prefix` is removed from a request's path before the request is forwarded to the application.").with_default(false),
         key("allow", list(Text), "The addresses and networks of the allowed clients. All others get 403."),
@@ -222,7 +222,7 @@ fn environment() -> Vec<Key> {
         key("processes", NamedTables(vec![instances(), memory(), cpus()]), "Overrides `instances`, `memory` and `cpus` of [processes] in this environment."),
         key("routes", Table(routes()), "Overrides [routes] in this environment."),
         key("placement", Table(placement()), "Overrides [placement] in this environment."),
-        key("env", map(Text), "Overrides variables of [env] in this environment."),
+        key("env", map(Variable), "Overrides variables of [env] in this environment."),
     ]
 }
 
@@ -235,7 +235,7 @@ fn memory() -> Key {
 }
 
 fn cpus() -> Key {
-    key("cpus", NumberOrText, "The CPU limit in cores, such as 0.5. Needs containers.")
+    key("cpus", Cpus, "The CPU limit in cores, such as 0.5. Needs containers.")
 }
 
 fn keep_entrypoint() -> Key {
@@ -269,18 +269,18 @@ fn settings<const N: usize>(section: &str, extra: [Key; N]) -> ValueKind {
             SettingKind::Duration | SettingKind::Retention => Duration,
             SettingKind::Number => Number,
             SettingKind::Percent => Percent,
-            SettingKind::Status => NumberOrText,
+            SettingKind::Status => Status,
             SettingKind::Flag => Flag,
             SettingKind::Strategy => OneOf(Strategy::ALL.map(Strategy::as_str).into()),
         };
-        key(setting.section_and_name().1, kind, setting.description())
+        Key { is_setting: true, ..key(setting.section_and_name().1, kind, setting.description()) }
     };
     let in_section = Setting::ALL.iter().filter(|setting| setting.section_and_name().0 == section);
     Table(in_section.map(to_key).chain(extra).collect())
 }
 
 fn key(name: &'static str, kind: ValueKind, description: &'static str) -> Key {
-    Key { name, kind, description, default: None }
+    Key { name, kind, description, default: None, is_setting: false }
 }
 
 fn list(item: ValueKind) -> ValueKind {

@@ -81,13 +81,13 @@ fn write_rows(rows: &mut String, prefix: &str, kind: &ValueKind, schema: &Value)
 
 fn type_name(kind: &ValueKind) -> String {
     match kind {
-        ValueKind::Text => "string".to_owned(),
+        ValueKind::Text | ValueKind::Variable => "string".to_owned(),
         ValueKind::Flag => "boolean".to_owned(),
-        ValueKind::Number => "integer".to_owned(),
+        ValueKind::Number | ValueKind::LargeNumber => "integer".to_owned(),
         ValueKind::Duration => "duration".to_owned(),
         ValueKind::Memory => "size".to_owned(),
         ValueKind::Percent => "percentage".to_owned(),
-        ValueKind::NumberOrText => "number".to_owned(),
+        ValueKind::Cpus | ValueKind::Status => "number".to_owned(),
         ValueKind::CommandLine => "string or list".to_owned(),
         ValueKind::OneOf(names) => format!("`{}`", names.join("`, `")),
         ValueKind::List(item) => format!("list of {}s", type_name(item)),

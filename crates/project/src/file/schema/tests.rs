@@ -1,11 +1,12 @@
 //! Compares the table of keys with the parser and with the published schema.
 
 use serde_json::{Value, json};
+use temps_core::names::closest_match;
+use toml::de::DeTable;
 
 use super::json::SAMPLE;
 use super::{Key, ROOT_KEYS, ValueKind, json_schema};
 use crate::file::parse;
-use crate::file::raw::RawFile;
 
 const SCHEMA_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/temps.schema.json");
 
@@ -21,9 +22,14 @@ fn json_schema_is_current() {
     );
 }
 
+/// Reading a key that the schema lacks, or as another type, panics.
 #[test]
 fn json_schema_has_the_types_of_the_parser() {
-    toml::from_str::<RawFile>(&toml::to_string(&example_table(&ROOT_KEYS)).unwrap()).unwrap();
+    let mut file = example_table(&ROOT_KEYS);
+    file["deploy"]["strategy"] = json!("canary");
+    let text = toml::to_string(&file).unwrap();
+    assert_eq!(super::check(DeTable::parse(&text).unwrap().get_ref()), []);
+    assert!(parse(&text, "x").is_err());
 }
 
 #[test]
@@ -67,9 +73,9 @@ fn example_table(keys: &[Key]) -> Value {
 
 fn example(kind: &ValueKind) -> Value {
     match kind {
-        ValueKind::Text | ValueKind::OneOf(_) | ValueKind::Unsupported(_) => json!("x"),
+        ValueKind::Text | ValueKind::Variable | ValueKind::OneOf(_) | ValueKind::Unsupported(_) => json!("x"),
         ValueKind::Flag => json!(true),
-        ValueKind::Number | ValueKind::NumberOrText => json!(1),
+        ValueKind::Number | ValueKind::LargeNumber | ValueKind::Cpus | ValueKind::Status => json!(1),
         ValueKind::Duration => json!("1s"),
         ValueKind::Memory => json!("1G"),
         ValueKind::Percent => json!("1%"),
@@ -84,7 +90,7 @@ fn example(kind: &ValueKind) -> Value {
 #[test]
 fn long_names_are_not_compared() {
     let name = "a".repeat(65);
-    assert_eq!(super::closest_match(&name[1..], [&*name].into_iter()), None);
-    assert_eq!(super::closest_match(&name, [&name[1..]].into_iter()), None);
-    assert_eq!(super::closest_match(&name[2..], [&name[1..]].into_iter()), Some(&name[1..]));
+    assert_eq!(closest_match(&name[1..], [&*name].into_iter()), None);
+    assert_eq!(closest_match(&name, [&name[1..]].into_iter()), None);
+    assert_eq!(closest_match(&name[2..], [&name[1..]].into_iter()), Some(&name[1..]));
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::dotenv::{self, SyntaxError};
 use crate::import::limits::{Budget, MAX_DEPTH};
 use crate::import::node::{Node, Value};
 use crate::import::placeholder;
@@ -126,51 +127,12 @@ fn closing_brace(text: &str) -> Option<usize> {
 
 /// Adds the variables of a `.env` file. Errors never contain a value.
 pub(super) fn read_dotenv(text: &str, variables: &mut Variables, budget: &mut Budget) -> Result<(), String> {
-    let mut rest = text.trim_start();
-    while !rest.is_empty() {
-        let (line, next) = rest.split_once('\n').unwrap_or((rest, ""));
-        let entry = line.split_once(['=', ':']).filter(|_| !line.starts_with('#'));
-        let Some((key, value)) = entry else {
-            rest = next.trim_start();
-            continue;
-        };
-        let line_number = || 1 + text[..text.len() - rest.len()].matches('\n').count();
-        let name = key.strip_prefix("export ").unwrap_or(key).trim();
-        if name.is_empty() || name.contains(|c: char| !c.is_alphanumeric() && !"_.-[]".contains(c)) {
-            return Err(format!("line {}: write NAME=VALUE", line_number()));
-        }
-        let (template, next) = if value.trim_start().starts_with(['"', '\'']) {
-            let quoted = unquote(rest[key.len() + 1..].trim_start());
-            quoted.ok_or_else(|| format!("line {}: the value has no closing quote", line_number()))?
-        } else {
-            (value.split(" #").next().unwrap_or_default().trim().to_owned(), next)
-        };
-        let value = Interpolator::new(variables, budget).expand(&template, 0)?;
-        variables.insert(name.to_owned(), value);
-        rest = next.trim_start();
+    for entry in dotenv::entries(text) {
+        let entry = entry.map_err(|SyntaxError { offset, reason }| {
+            format!("line {}: {reason}", 1 + text[..offset].matches('\n').count())
+        })?;
+        let value = Interpolator::new(variables, budget).expand(&entry.template, 0)?;
+        variables.insert(entry.name.to_owned(), value);
     }
     Ok(())
-}
-
-/// Reads the quoted value at the start of `text`. Returns it with each literal `$` doubled, and the rest.
-fn unquote(text: &str) -> Option<(String, &str)> {
-    let mut chars = text.chars();
-    let (quote, mut value) = (chars.next()?, String::new());
-    loop {
-        match (chars.next()?, quote) {
-            (c, _) if c == quote => return Some((value, chars.as_str())),
-            ('$', '\'') => value.push_str("$$"),
-            ('\\', _) => match (chars.next()?, quote) {
-                (c, _) if c == quote => value.push(c),
-                ('n', '"') => value.push('\n'),
-                ('r', '"') => value.push('\r'),
-                ('t', '"') => value.push('\t'),
-                ('\\', '"') => value.push('\\'),
-                ('$', '"') => value.push_str("$$"),
-                ('$', _) => value.push_str("\\$$"),
-                (c, _) => value.extend(['\\', c]),
-            },
-            (c, _) => value.push(c),
-        }
-    }
 }

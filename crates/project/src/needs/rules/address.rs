@@ -14,7 +14,7 @@ const ORIGINS_NAME: Pattern = r"(TRUSTED|ALLOWED|CORS|CSRF)_ORIGINS?$";
 /// application itself (`PUBLIC_`), and the kind of address (`URL`).
 const ADDRESS_NAME: Pattern = r"^(?:(\w+?)_)??((?:(?:NEXT|NUXT|VITE|REACT|DJANGO|PAYLOAD|PHX|WAGTAILADMIN|BETTER|AUTH|NEXTAUTH|PUBLIC|APP|APPLICATION|BASE|SITE|WEB|WEBSITE|WEBAPP|SERVER|FRONTEND|CLIENT|BACKEND|API|ROOT|HOST|EXTERNAL|CANONICAL|MAIN|DEFAULT|PRIMARY|INSTANCE|DOMAIN|PROD|PRODUCTION|WEBAUTHN|RP)_)*)(URL|ORIGIN|DOMAIN|DOMAIN_NAME|HOST|HOSTNAME|SERVER_NAME|SITE_ROOT|RP_ID)$";
 /// Matches placeholder addresses that cannot be meant for production, such as `localhost` or `example.com`.
-pub(super) const PLACEHOLDER_ADDRESS: Pattern = r"(?i)localhost|127\.0\.0\.1|0\.0\.0\.0|example\.|your|my-?(app|domain|site)|domain\.|\.(local|test)\b|[<$]";
+const PLACEHOLDER_ADDRESS: Pattern = r"(?i)localhost|127\.0\.0\.1|0\.0\.0\.0|example\.|your|my-?(app|domain|site)|domain\.|\.(local|test)\b|[<$]";
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let host_lines = project.find_all(r"\bALLOWED_HOSTS(?: \+?= \[|\.append\()(.*)");

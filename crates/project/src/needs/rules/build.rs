@@ -2,21 +2,19 @@
 
 use temps_core::containers::public_variables::is_inlined;
 
-use super::address::PLACEHOLDER_ADDRESS;
 use super::migrations::MIGRATES;
 use super::{Findings, Store};
 use crate::build_plan::BuildPlan;
 use crate::needs::project::Project;
 use crate::needs::variables::Variable;
-use crate::needs::{Certainty, Need, Remedy, Setting};
-use crate::pattern::{Pattern, capture, capture_all, is_match};
+use crate::needs::{Need, Remedy};
+use crate::pattern::{Pattern, capture, is_match};
 
 const SERVES_FILES: Pattern = r"express\.static|koa-static|serveStatic|fastify[/-]static";
 /// Frameworks whose build imports server code, which may fail if its variables are not set.
 pub(super) const LOADS_SERVER_CODE: Pattern = r"^(next|@sveltejs/kit|astro)$";
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
-    check_packages(project, findings);
     check_migration(project, findings);
     check_version(project, findings);
     if project.has_generated_dockerfile() && project.file(r"package\.json$").is_some() {
@@ -24,26 +22,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     }
 }
 
-/// Checks the URLs that the build inlines into a static site, which cannot read variables at run time.
-pub(super) fn check_static_site(project: &Project<'_>, findings: &mut Findings) {
-    check_unstarted_server(project, findings);
-    for variable in findings.open_variables(project) {
-        let is_local = variable
-            .samples()
-            .next()
-            .is_some_and(|value| value.contains("://") && is_match(PLACEHOLDER_ADDRESS, value));
-        if is_inlined(&variable.name)
-            && is_local
-            && !variable.reads.is_empty()
-            && !is_passed(project, variable)
-        {
-            let advice = Remedy::Advice("add it to `args` in [build]".to_owned());
-            findings.add(variable.need("an address for its build, in place of a local one", advice));
-        }
-    }
-}
-
-fn check_unstarted_server(project: &Project<'_>, findings: &mut Findings) {
+pub(super) fn check_unstarted_server(project: &Project<'_>, findings: &mut Findings) {
     let Some(framework) = project.package(r"^(express|koa|fastify|hono)$") else { return };
     if !project.has_generated_dockerfile() || project.input.file.build.steps.output.is_some() {
         return;
@@ -62,56 +41,6 @@ fn check_unstarted_server(project: &Project<'_>, findings: &mut Findings) {
             Need::new(Need::IMAGE, summary, framework)
                 .advise("add a `start` script whose server also serves the pages"),
         );
-    }
-}
-
-/// Reports a nested `package.json`, such as `client/package.json`, whose dependencies are never installed.
-fn check_packages(project: &Project<'_>, findings: &mut Findings) {
-    let (tree, steps) = (project.tree, &project.input.file.build.steps);
-    let manager = if project.dockerfile.image.base.contains("/bun") { "bun" } else { "npm" };
-    let is_plain_install = project.has_generated_dockerfile()
-        && is_match(r"^node|/bun", &project.dockerfile.image.base)
-        && project.manifest["workspaces"].is_null()
-        && is_match(r"\b(npm|bun) (ci|install)", &project.dockerfile.steps)
-        && !is_match(r"(pnpm|yarn) install", &project.dockerfile.steps);
-    let build = capture(r"\b((?:npm|bun) run [\w:-]+)", &project.dockerfile.steps);
-    let scripts = project
-        .scripts
-        .expand(&format!("npm run postinstall; npm run preinstall; {}", build.unwrap_or_default()))
-        + &project.startup;
-    if !is_plain_install
-        || steps.command.is_some()
-        || steps.install.is_some()
-        || is_match(r"(npm|bun) .*\b(install|ci|i)\b|yarn", &scripts)
-    {
-        return;
-    }
-    let (mut commands, mut manifests) = (Vec::new(), Vec::new());
-    for directory in ["client", "frontend", "web", "ui", "server", "backend"] {
-        let manifest = format!("{directory}/package.json");
-        let is_run = capture_all(r"(?:cd|--prefix|node|tsx|bun)[ =](?:\./)?(\w+)[^\w.]", &scripts)
-            .contains(&directory);
-        let is_unbuilt = || {
-            tree.text(&manifest).contains("\"build\":")
-                && project.find_all(r#"(\w+)(?:/|["'], ["'])(dist|build)\b"#).any(|(source, found)| {
-                    found.groups[0] == directory
-                        && is_match(SERVES_FILES, &source.code)
-                        && !project
-                            .input
-                            .context
-                            .has_file(format!("{directory}/{}/index.html", found.groups[1]))
-                })
-        };
-        if tree.text(&manifest).contains("ependencies\"") && (is_run || is_unbuilt()) {
-            let build = if is_run { String::new() } else { format!(" && {manager} run build") };
-            commands.push(format!("(cd {directory} && {manager} install{build})"));
-            manifests.push(manifest);
-        }
-    }
-    if !commands.is_empty() {
-        commands.extend(build.map(str::to_owned));
-        let need = Need::new("build-packages", "the packages of its subdirectories", manifests.join(", "));
-        findings.add(need.with([Remedy::set("build", "command", commands.join(" && ")).guessed()]));
     }
 }
 
@@ -196,7 +125,7 @@ fn check_variables(project: &Project<'_>, findings: &mut Findings) {
         let is_needed = match remedy {
             // Pass this variable to the build only if the application requires it. The user may leave an
             // optional variable unset, and the build must still work.
-            Some(Remedy::Value { .. } | Remedy::Setting(Setting { certainty: Certainty::Guess, .. })) => {
+            Some(Remedy::Value { .. }) => {
                 variable.is_required() && (loads_server_code || is_compiled_in || is_inlined(&variable.name))
             }
             Some(_) => {

@@ -131,8 +131,8 @@ fn prefers_sqlite(project: &Project<'_>, connection: &Connection<'_>) -> bool {
 
 fn postgres_remedies(project: &Project<'_>, connection: &Connection<'_>) -> Vec<Remedy> {
     let urls = connection.urls.iter().filter(|variable| !variable.is_named(r"MYSQL|MONGO|SQLITE"));
-    let urls: Vec<_> = urls.map(|variable| (variable, adapted_url(project, variable))).collect();
-    let is_taken = urls.iter().any(|(variable, url)| variable.name == "DATABASE_URL" && url.is_some());
+    let urls: Vec<_> = urls.map(|variable| (variable, driver_scheme(project, variable))).collect();
+    let is_taken = urls.iter().any(|(variable, scheme)| variable.name == "DATABASE_URL" && scheme.is_some());
     let source = connection.missing_source(project).unwrap_or(if is_taken {
         "MANAGED_DATABASE_URL"
     } else {
@@ -142,27 +142,15 @@ fn postgres_remedies(project: &Project<'_>, connection: &Connection<'_>) -> Vec<
         EXTENSIONS.iter().filter(|(_, code)| project.has_code(code)).map(|(name, _)| *name).collect();
     let mut remedies =
         vec![Remedy::Database { engine: DatabaseEngine::Postgres, variable: source.to_owned(), extensions }];
-    for (variable, url) in urls.into_iter().filter(|(variable, _)| variable.name != source) {
-        let template = url.as_deref().unwrap_or("${SOURCE}").replace("SOURCE", source);
-        let remedy = variable.derive_from(&template);
-        // Leave a `no-verify` URL commented out: only the user may decide to skip certificate verification.
-        remedies.push(if template.contains("no-verify") { remedy.guessed() } else { remedy });
+    for (variable, scheme) in urls.into_iter().filter(|(variable, _)| variable.name != source) {
+        remedies.push(variable.derive_from(&match scheme {
+            Some(scheme) => format!("{scheme}://${{{source}.without_scheme}}"),
+            None => format!("${{{source}}}"),
+        }));
     }
     remedies.extend(connection.derive_parts(source));
     remedies.extend(project.variables.values().filter_map(|variable| select_postgres(project, variable)));
     remedies.into_iter().map(|remedy| remedy.waiting_for(Some(source))).collect()
-}
-
-/// Returns a template that adapts the managed database's URL, or `None` if the application can use it as is.
-/// In the template, `SOURCE` stands for the variable that holds the original URL.
-fn adapted_url(project: &Project<'_>, variable: &Variable<'_>) -> Option<String> {
-    // Turn off TLS certificate verification, because the managed database's certificate is self-signed.
-    if project.has_package(r"^pg$")
-        && project.has_code(r"(?m)\bssl: *(true|isProd\w*|.*production.)\s*[,}\n]")
-    {
-        return Some("${SOURCE}?sslmode=no-verify".to_owned());
-    }
-    driver_scheme(project, variable).map(|scheme| format!("{scheme}://${{SOURCE.without_scheme}}"))
 }
 
 /// Returns a URL scheme that names SQLAlchemy's driver, or `None` if plain `postgresql` works.
@@ -206,11 +194,6 @@ fn select_postgres(project: &Project<'_>, variable: &Variable<'_>) -> Option<Rem
     }
     if variable.is_named(r"(^|_)USE_SQLITE3?$") && variable.is_on_by_default() {
         return Some(variable.switch_off());
-    }
-    // Suggest disabling TLS, because the database's certificate is self-signed. The connection is still
-    // encrypted between the nodes' edge proxies.
-    if variable.is_named(r"(^|_)(DB|DATABASE|POSTGRES|PG)_SSL$") && variable.is_on_by_default() {
-        return Some(variable.switch_off().guessed());
     }
     let is_django_engine = variable.is_read_like(r#"^\s*["']ENGINE["']: *[\w.]+[(\[]"#);
     let is_compared = variable.is_read_like(r#"(?i)(==|\) in) *[(\[{]?["'](postgres(ql)?|pg)["']"#)

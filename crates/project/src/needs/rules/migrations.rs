@@ -1,7 +1,7 @@
 //! Finds the command that applies the project's migration files, and checks that the deployment runs it.
 //!
 //! The release command runs against production at every deployment, so only a migration tool's standard
-//! command is enabled automatically. Any other script is at most suggested in a commented-out line.
+//! command is enabled automatically. Any other script is only named.
 
 use super::{Findings, Store};
 use crate::needs::code::{self, parent};
@@ -25,7 +25,6 @@ const ONLY_MIGRATES: Pattern = r"(?x)
 const GENERATORS: [(Pattern, &str); 2] =
     [(r"^drizzle-kit$", "npx drizzle-kit generate"), (r"^prisma$", "npx prisma migrate dev")];
 const GENERATED_FILE: Pattern = r"meta/_journal\.json$|/migration\.sql$|(^|/)0000_\w+\.sql$";
-const SEED_FILE: Pattern = r"(^|/)seed(s|ers)?[/.]";
 /// Patterns for the names of package scripts that run migrations, in order of preference.
 const SCRIPT_NAMES: [Pattern; 3] = [
     r"^((db|database|drizzle|prisma|knex|typeorm)[:-])?(migrat(e|ions?)[:-](prod|production|deploy))$|^db:deploy$",
@@ -109,17 +108,9 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
             stated.value, stated.path
         ));
     }
-    if project.has_code(r"db\.DatabaseCache") {
-        findings.note("create the cache's table once, with `temps run -- python manage.py createcachetable`");
-    }
     if let Some(dockerfile) = project.own_dockerfile().filter(|_| is_left_out_of_image(project, &command)) {
         let need = Need::new(Need::IMAGE, format!("an image that can run `{command}`"), dockerfile);
         findings.add(need.advise("keep the migrations and their tool in the last stage"));
-    }
-    if let Some(seeds) = project.file(SEED_FILE) {
-        findings.note(format!(
-            "nothing loads the seeds in {seeds}; if the application needs them, do that once with `temps run`"
-        ));
     }
     let rehearsal = (findings.store == Some(Store::Postgres)).then(|| {
         Remedy::set("release", "rehearse", true)
@@ -129,7 +120,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     findings.add(need.with([Remedy::set("release", "command", project.with_port(&command))]).with(rehearsal));
 }
 
-/// Suggests `own`, the project's custom migration command, as a commented-out release command.
+/// Names `own`, the project's custom migration command, but leaves the release command to the user.
 fn suggest(project: &Project<'_>, findings: &mut Findings, own: Option<Migration>) {
     let Some(Migration { command, evidence }) = own else {
         findings.report.migrates_concurrently =
@@ -139,9 +130,9 @@ fn suggest(project: &Project<'_>, findings: &mut Findings, own: Option<Migration
         );
     };
     let need = Need::new("migrations", "its migrations, which nothing runs", evidence);
-    findings.add(need.with([Remedy::set("release", "command", project.with_port(&command)).guessed()]).advise(
-        "use it only if it is safe at every deployment; otherwise run it once with `temps run`, and dismiss this need",
-    ));
+    findings.add(need.advise(format!(
+        "if `{command}` is safe at every deployment, make it the `command` in [release]; otherwise run it once with `temps run`, and dismiss this need"
+    )));
 }
 
 /// Returns a need if the project's migration files would not create its tables.
@@ -160,24 +151,6 @@ fn incomplete_record(project: &Project<'_>) -> Option<Need> {
     Some(Need::new("migrations", "recorded migrations, which create its tables", evidence).advise(format!(
         "run `{command}` on your computer and commit the files; `temps deploy --dry-run` then names the release command"
     )))
-}
-
-/// Reports user roles that only the seed scripts create. Nobody can sign up until those scripts have run.
-pub(super) fn check_seeds(project: &Project<'_>, findings: &mut Findings) {
-    let release = project.spec.release.as_ref().map_or("", |release| &release.command);
-    let creators = Vec::from_iter(
-        project.find_all(r"(?i)\brole\.(create|upsert|updateOrCreate)|insert(\(| into )\W?roles?\b"),
-    );
-    if let Some((source, _)) = creators.first()
-        && creators.iter().all(|(source, _)| is_match(SEED_FILE, source.path))
-        && !format!("{}{}", project.startup, project.scripts.expand(release)).contains("seed")
-        && !project.has_code(r"(?m)^(import|from) .*[/.]seeds?\b")
-    {
-        let need = Need::new("seeds", "the roles that only its seeds create", source.path);
-        findings.add(need.advise(
-            "check the seeds for demo accounts, load them once with `temps run`, and dismiss this need",
-        ));
-    }
 }
 
 fn migrates_at_startup(project: &Project<'_>, findings: &mut Findings) -> bool {

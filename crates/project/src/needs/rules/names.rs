@@ -9,6 +9,7 @@ use crate::needs::project::Project;
 use crate::needs::{Need, waiting};
 
 /// Names that `[needs] ignore` accepts in every project, in addition to the project's variable names.
+/// Some have no rule, and are accepted because existing files list them.
 const FIXED_NAMES: &str = "build-files build-migration build-packages build-variables build-version command \
     compressed-files cookies data database disposable ignore image instances mail migrations port provision redis \
     schedules seeds sign-up sqlite static-files uploads volumes workers \

@@ -3,7 +3,7 @@
 use super::Findings;
 use super::migrations::MIGRATES;
 use crate::build_plan::BuildPlan;
-use crate::needs::code::{self, parent};
+use crate::needs::code::parent;
 use crate::needs::project::Clue::{self, Code, NoCode, Package};
 use crate::needs::project::Project;
 use crate::needs::{Need, Remedy};
@@ -66,10 +66,8 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
             need.with([Remedy::set(&section, "instances", 1), Remedy::set(&section, "exclusive", true)]),
         );
     }
-    check_cookies(project, findings);
     if project.django.is_some() {
-        check_django_settings(project, findings);
-        check_compressor(project, findings);
+        check_django_debug(project, findings);
     }
     findings.report.starts_slowly =
         is_match(MIGRATES, &project.startup) || is_match(r"(run|yarn|pnpm) build", &project.startup);
@@ -124,35 +122,8 @@ fn check_own_image(
             Need::new("port", "an address that other containers reach", "`bind` in gunicorn's configuration");
         findings.add(need.with([Remedy::set(section, "command", format!("{command} --bind 0.0.0.0:$PORT"))]));
     }
-    let trusts_proxy = is_match(r"(?i)forwarded.allow.ips[^\w$]*[*\d]", startup)
-        || image.variables.contains_key("FORWARDED_ALLOW_IPS")
-        || project.is_set("FORWARDED_ALLOW_IPS")
-        || project.has_code(r"(?m)^SECURE_PROXY_SSL_HEADER = \(|ProxyFix\(|ProxyHeadersMiddleware");
-    if let Some(server) = capture(r"\b(gunicorn|uvicorn|fastapi run)\b", startup).filter(|_| !trusts_proxy)
-        && project.has_code(r"CsrfViewMiddleware|Jinja2Templates|_external=True|Talisman|SSLify")
-    {
-        let need = Need::new(
-            "FORWARDED_ALLOW_IPS",
-            "trust in the proxy's headers, to recognize HTTPS",
-            format!("{server} in {path}"),
-        );
-        findings.add(need.with([Remedy::set("env", "FORWARDED_ALLOW_IPS", "*").guessed()]));
-    }
     if let Some(manage) = project.django {
         check_static_files(project, findings, manage, section, command);
-    }
-}
-
-/// Checks that Express trusts the proxy, which it must do to detect HTTPS and send secure session cookies.
-fn check_cookies(project: &Project<'_>, findings: &mut Findings) {
-    let clues = [
-        Package(r"^express-session$"),
-        Code(r#"cookie: \{[^}]*\bsecure: (true|isProd\w*|[\w.]*NODE_ENV ===? ["']production["']) *[,}\n]"#),
-        NoCode(r"trust proxy|\bproxy: *[\w!]"),
-    ];
-    if let Some(evidence) = project.evidence(&clues) {
-        let need = Need::new("cookies", "trust in the proxy, without which nobody can log in", evidence);
-        findings.add(need.advise("add `app.set(\"trust proxy\", 1)` to the application"));
     }
 }
 
@@ -202,52 +173,11 @@ fn check_static_files(
     }
 }
 
-/// Checks that django-compressor generates its files ahead of time. By default it does so when a page is
-/// rendered, and WhiteNoise would not serve those files, because it finds files only at startup.
-fn check_compressor(project: &Project<'_>, findings: &mut Findings) {
-    let clues = [
-        Package(r"^django-compressor$"),
-        Code(r"CompressorFinder"),
-        NoCode(
-            r"COMPRESS_OFFLINE|COMPRESS_STORAGE|COMPRESS_ENABLED = False|AUTOREFRESH = True|views\.static",
-        ),
-    ];
-    if (project.has_generated_dockerfile() || project.has_code(r"WhiteNoise"))
-        && !project.is_set("COMPRESS_ENABLED")
-        && let Some(evidence) = project.evidence(&clues)
-    {
-        let need = Need::new(
-            "compressed-files",
-            "its compressed styles and scripts, which nothing serves",
-            evidence,
-        );
-        findings.add(need.advise(
-            "turn COMPRESS_ENABLED off, or set COMPRESS_OFFLINE and run `manage.py compress` in the build",
-        ));
-    }
-}
-
-fn check_django_settings(project: &Project<'_>, findings: &mut Findings) {
+fn check_django_debug(project: &Project<'_>, findings: &mut Findings) {
     if let [(source, found)] = &Vec::from_iter(project.find_all(r"(?m)^\s*DEBUG = (.*)"))[..]
         && found.groups[0].trim() == "True"
     {
         let need = Need::new("DEBUG", "production mode", format!("DEBUG = True in {}", source.path));
         findings.add(need.advise("error pages show code and settings to visitors; turn it off"));
-    }
-    let mentions: Vec<_> = project.find_all(r"(?m)^\s*ALLOWED_HOSTS\b").collect();
-    let excludes_project = |statement: &str| {
-        is_match(r#"^ *\+?= *\[(\s*["'][^"'*]*["'],?( *#.*)?)*\s*\] *(#.*)?$"#, statement)
-            && !project.spec.routes.domains.iter().any(|domain| statement.contains(domain))
-    };
-    if let Some((first, _)) = mentions.first()
-        && mentions
-            .iter()
-            .all(|(source, found)| excludes_project(code::statement(&source.code, found.range.end)))
-        && !project.has_code(r"heroku\.settings\(")
-    {
-        let need = Need::new("ALLOWED_HOSTS", "its host names", format!("a fixed list in {}", first.path));
-        findings.add(
-            need.advise("Django responds with 400 to other hosts; make it read the variable ALLOWED_HOSTS"),
-        );
     }
 }

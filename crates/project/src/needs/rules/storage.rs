@@ -389,9 +389,6 @@ fn keep_fixed_uploads(project: &Project<'_>, findings: &mut Findings) {
     let need = Need::new("uploads", "a volume for its uploads", evidence);
     if can_be_volume(project, &path) {
         add_with_volume(project, findings, need, "uploads", &path);
-        if project.has_code(r"static\(\s*settings\.MEDIA_URL") {
-            findings.note("Django's `static()` serves uploads only with DEBUG; add a view that serves them in production");
-        }
     } else if volumes(project, findings).next().is_none() && !is_match(TEMPORARY_PATH, &path) {
         findings.add(need.advise(format!(
             "{path} also has code; give uploads their own directory, and add that to [volumes]"

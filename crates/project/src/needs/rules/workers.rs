@@ -1,64 +1,28 @@
-//! Detects the background workers and scheduled jobs that an application needs.
+//! Detects the background workers that an application needs.
 
 use super::Findings;
 use super::server::DEVELOPMENT_COMMAND;
-use crate::detect::is_safe_path;
 use crate::names::slugify;
-use crate::needs::code::parent;
-use crate::needs::project::Clue::{self, Code, File, NoCode, Package};
+use crate::needs::project::Clue::{self, Code, NoCode, Package};
 use crate::needs::project::Project;
 use crate::needs::{Need, Remedy};
 use crate::pattern::{Pattern, capture, is_match};
 
 const CELERY_TASK: Pattern = r"\.(delay\w*|apply_async)\(|(?i:beat_schedule)|add_periodic_task";
-/// For each task queue: the clues that identify it, its worker command, and whether it needs a broker. In a
-/// command, `APP` is a placeholder for the Python module that defines the Celery application.
-const WORKERS: [(&[Clue], &str, bool); 12] = [
-    (
-        &[Package(r"^celery$"), Code(CELERY_TASK), NoCode(r"(?m)^\w*ALWAYS_EAGER = True")],
-        "celery -A APP worker --concurrency 2",
-        true,
-    ),
-    (&[Package(r"^django-rq$")], "python manage.py rqworker", true),
-    (&[Package(r"^django-q2?$"), Code(r"Q_CLUSTER")], "python manage.py qcluster", false),
-    (&[Package(r"^huey$"), Code(r"contrib\.djhuey")], "python manage.py run_huey", false),
-    (&[Package(r"^django-dramatiq$")], "python manage.py rundramatiq", true),
-    (
-        &[Package(r"^django-tasks"), Code(r"django_tasks\S*DatabaseBackend")],
-        "python manage.py db_worker",
-        false,
-    ),
-    (
-        &[Package(r"^procrastinate$"), Code(r"procrastinate\.contrib\.django")],
-        "python manage.py procrastinate worker",
-        false,
-    ),
-    (&[Package(r"^sidekiq$")], "bundle exec sidekiq", true),
-    (
-        &[Package(r"^solid_queue$"), Code(r"queue_adapter = :solid_queue")],
-        "bundle exec rake solid_queue:start",
-        false,
-    ),
-    (&[Package(r"^delayed_job")], "bundle exec rake jobs:work", false),
-    (&[Package(r"^laravel/horizon$")], "php artisan horizon", true),
-    (
-        &[Package(r"^laravel/framework$"), Code(r"implements .*ShouldQueue"), NoCode(r"QUEUE_\w+', 'sync")],
-        "php artisan queue:work",
-        false,
-    ),
+/// Task queues that work only with a broker.
+const BROKER_QUEUES: [&[Clue]; 2] = [
+    &[Package(r"^celery$"), Code(CELERY_TASK), NoCode(r"(?m)^\w*ALWAYS_EAGER = True")],
+    &[Package(r"^(django-rq|django-dramatiq|sidekiq|laravel/horizon)$")],
 ];
-const SCHEDULES: [(&[Clue], Schedule); 5] = [
-    (
-        &[Package(r"^celery$"), Code(r"(?i:beat_schedule)\b|add_periodic_task")],
-        Schedule::Process("celery -A APP beat --schedule /tmp/schedule"),
-    ),
-    (
-        &[Package(r"^laravel/framework$"), Code(r"(Schedule::|\$schedule->)(command|job|call)\(")],
-        Schedule::EveryMinute("php artisan schedule:run"),
-    ),
-    (&[Package(r"^whenever$"), File(r"^config/schedule\.rb$")], Schedule::Manual),
-    (&[Package(r"^django-crontab$"), Code(r"CRONJOBS")], Schedule::Manual),
-    (&[File(r"^crontab$")], Schedule::Manual),
+/// Task queues that can keep their tasks in the application's database.
+const DATABASE_QUEUES: [&[Clue]; 7] = [
+    &[Package(r"^django-q2?$"), Code(r"Q_CLUSTER")],
+    &[Package(r"^huey$"), Code(r"contrib\.djhuey")],
+    &[Package(r"^django-tasks"), Code(r"django_tasks\S*DatabaseBackend")],
+    &[Package(r"^procrastinate$"), Code(r"procrastinate\.contrib\.django")],
+    &[Package(r"^solid_queue$"), Code(r"queue_adapter = :solid_queue")],
+    &[Package(r"^delayed_job")],
+    &[Package(r"^laravel/framework$"), Code(r"implements .*ShouldQueue"), NoCode(r"QUEUE_\w+', 'sync")],
 ];
 /// A start command that runs workers beside the server.
 const RUNS_WORKERS: Pattern =
@@ -72,13 +36,6 @@ const MANAGEMENT_COMMAND: Pattern = r"manage\.py|\b(flask|rake|artisan) ";
 const LASTING_WORDS: Pattern =
     r"work|queue|job|task|run|cluster|consum|listen|loop|horizon|beat|clock|schedule";
 const MAX_PROCESSES: usize = 16;
-
-#[derive(Clone, Copy)]
-enum Schedule {
-    Process(&'static str),
-    EveryMinute(&'static str),
-    Manual,
-}
 
 pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
     let has_workers = project.spec.processes.values().any(|process| !process.http)
@@ -111,12 +68,7 @@ pub(super) fn check(project: &Project<'_>, findings: &mut Findings) {
         )));
     }
     if stated.is_empty() && !has_workers {
-        check_known_workers(project, findings);
-    }
-    let has_scheduler = stated.iter().any(|(_, command)| is_match(SCHEDULER, &command.value))
-        || is_match(SCHEDULER, &project.startup);
-    if !has_scheduler && project.spec.jobs.is_empty() {
-        check_schedules(project, findings);
+        check_queues(project, findings);
     }
 }
 
@@ -132,60 +84,19 @@ fn adapt(command: &str) -> String {
     }
 }
 
-fn check_known_workers(project: &Project<'_>, findings: &mut Findings) {
-    let known = WORKERS.iter().filter(|(_, _, needs_broker)| findings.has_queue || !needs_broker);
-    let known = known
-        .into_iter()
-        .find_map(|(clues, command, _)| Some((project.evidence(clues)?, complete(project, command)?)));
+/// Names a task queue that has no worker. Only the user knows the worker's command.
+fn check_queues(project: &Project<'_>, findings: &mut Findings) {
+    let mut queues = BROKER_QUEUES.iter().filter(|_| findings.has_queue).chain(&DATABASE_QUEUES);
     let script = || {
         let package = project.package(r"^(bull|bullmq|pg-boss|graphile-worker|agenda)$")?;
-        let is_worker = |name, line| {
-            is_match(r"^(start:)?workers?(:start|:prod)?$", name) && !is_match(DEVELOPMENT_COMMAND, line)
-        };
-        let (name, _) = project.scripts.package.iter().rfind(|(name, line)| is_worker(name, line))?;
-        Some((format!("{package}, the `{name}` script"), project.command_in("", &format!("npm run {name}"))))
+        let mut names = project.scripts.package.keys();
+        let name = names.rfind(|name| is_match(r"^(start:)?workers?(:start|:prod)?$", name))?;
+        Some(format!("{package}, the `{name}` script"))
     };
-    if let Some((evidence, command)) = known.or_else(script) {
-        findings.add(
-            Need::new("workers", "a worker for its queue", evidence)
-                .with(process(project, "worker", &command).into_iter().map(Remedy::guessed)),
-        );
+    if let Some(evidence) = queues.find_map(|clues| project.evidence(clues)).or_else(script) {
+        let need = Need::new("workers", "a worker for its queue", evidence);
+        findings.add(need.advise("add [processes.worker] with the `command` that starts it"));
     }
-}
-
-fn check_schedules(project: &Project<'_>, findings: &mut Findings) {
-    let known = SCHEDULES.iter().find_map(|(clues, schedule)| Some((project.evidence(clues)?, *schedule)));
-    let stated = ["vercel.json", "app.json"]
-        .into_iter()
-        .find(|path| is_match(r#""crons?":\s*\[\s*\{"#, project.tree.text(path)));
-    let Some((evidence, schedule)) = known.or(stated.map(|path| (path.to_owned(), Schedule::Manual))) else {
-        return;
-    };
-    let need = Need::new("schedules", "its scheduled tasks, which nothing runs", evidence);
-    let need = match schedule {
-        Schedule::Process(command) => match complete(project, command).filter(|_| findings.has_queue) {
-            Some(command) => need.with(process(project, "scheduler", &command)),
-            None => return,
-        },
-        Schedule::EveryMinute(command) => need.with([
-            Remedy::set("jobs.schedule", "command", command),
-            Remedy::set("jobs.schedule", "schedule", "* * * * *"),
-        ]),
-        Schedule::Manual => need.advise("add each task as a [jobs.NAME] with its `command` and `schedule`"),
-    };
-    findings.add(Need { remedies: need.remedies.into_iter().map(Remedy::guessed).collect(), ..need });
-}
-
-/// Replaces `APP` with the Celery application's module, and makes the command run in the right directory.
-fn complete(project: &Project<'_>, command: &str) -> Option<String> {
-    let mut command = command.to_owned();
-    if command.contains("APP") {
-        let (source, _) = project
-            .find(r"(?m)^\w+ = (\w+\.)?(Celery|make_celery|celery_init_app)\(")
-            .filter(|(source, _)| is_safe_path(source.path))?;
-        command = command.replace("APP", &project.python_module(source.path));
-    }
-    Some(project.command_in(project.django.map_or("", parent), &command))
 }
 
 fn process(project: &Project<'_>, name: &str, command: &str) -> Vec<Remedy> {

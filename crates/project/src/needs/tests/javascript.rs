@@ -66,6 +66,7 @@ fn a_migration_moves_from_the_build_to_the_release() {
 fn sessions_in_memory_allow_one_instance() {
     node("express express-session", &json!({}), "session({})").check("instances", &["instances = 1"]);
     node("express express-session", &json!({}), "session({ store: shared })").check("", &["instances = 2"]);
+    node("express", &json!({}), "const sessions = new Map()").check("instances", &[]);
 }
 
 #[test]
@@ -83,22 +84,6 @@ fn a_server_beside_a_site_is_started() {
     let code = "express.static('dist')\nprocess.env.XY_PORT\nprocess.env.XY_SECRET\nprocess.env.XY_A\nprocess.env.XY_B";
     example(code).check("command XY_SECRET", &["node api/main.js"]);
     example("").check("image", &[]);
-}
-
-#[test]
-fn a_client_in_a_subdirectory_is_built() {
-    let manifest = json!({ "scripts": { "build": "vite build" }, "dependencies": {} });
-    node("express", &json!({}), "express.static('client/dist')")
-        .with(&[("client/package.json", &manifest.to_string())])
-        .check("build-packages", &["# command = \"(cd client && npm install && npm run build)"]);
-}
-
-#[test]
-fn what_prevents_a_login_is_named() {
-    node("express express-session", &json!({}), "session({ store: a, cookie: { secure: true } })")
-        .with(&[("seed.js", "Role.create({})")])
-        .check("cookies seeds", &[]);
-    node("express", &json!({}), "const sessions = new Map()").check("instances", &[]);
 }
 
 #[test]
@@ -142,22 +127,6 @@ fn a_dockerfile_must_get_the_variables_that_its_build_checks() {
         )]);
     assert_eq!(example.unmet("", &["SHOP_SECRET"]), "image");
     assert_eq!(example.unmet("[build.args]\nSHOP_SECRET = 'a'", &["SHOP_SECRET"]), "");
-}
-
-#[test]
-fn a_build_does_not_wait_for_an_optional_value() {
-    let scripts = json!({ "build": "next build", "start": "next start" });
-    let example =
-        node("next", &scripts, "auth({ requireEmailVerification: true })\nsend(process.env.SMTP_HOST)");
-    assert!(!example.check("mail", &[]).text.contains("secrets ="));
-}
-
-#[test]
-fn bun_builds_a_client_in_a_subdirectory() {
-    let manifest = json!({ "scripts": { "build": "vite build" }, "dependencies": {} });
-    node("hono", &json!({ "start": "bun server.js" }), "serveStatic({ root: './frontend/dist' })")
-        .with(&[("frontend/package.json", &manifest.to_string()), ("bun.lockb", "")])
-        .check("build-packages", &["# command = \"(cd frontend && bun install && bun run build)"]);
 }
 
 #[test]

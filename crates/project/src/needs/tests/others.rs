@@ -21,17 +21,16 @@ fn rails_keeps_the_volume_that_kamal_names() {
 }
 
 #[test]
-fn laravel_gets_its_key_and_its_schedule_and_keeps_its_choice_of_mysql() {
+fn laravel_gets_its_key_and_keeps_its_choice_of_mysql() {
     let example = Example::new(&[
         ("composer.json", r#"{"require": {"laravel/framework": "^12"}}"#),
         ("artisan", ""),
         ("public/index.php", ""),
         ("database/migrations/1.php", ""),
         ("config/database.php", "'default' => env('DB_CONNECTION', 'sqlite'),\n'url' => env('DB_URL'),"),
-        ("routes/console.php", "Schedule::command('prune')->daily();"),
     ]);
-    let names = "database migrations schedules APP_KEY APP_URL";
-    example.check(names, &["\"pgsql\"", "# command = \"php artisan schedule:run", "migrate --force"]);
+    let names = "database migrations APP_KEY APP_URL";
+    example.check(names, &["\"pgsql\"", "migrate --force"]);
     let file = example.with(&[(".env.example", "DB_CONNECTION=mysql")]).check(names, &[]);
     assert!(file.needs[0].summary.contains("MySQL") && !file.text.contains("pgsql"), "{file:?}");
 }
@@ -97,23 +96,4 @@ fn start_commands_are_fitted_to_containers_and_volumes() {
         ("a.py", "sqlite3.connect('db/a.db')"),
     ])
     .check("sqlite volumes", &["mkdir -p db && ./app"]);
-}
-
-#[test]
-fn files_that_django_compresses_on_request_are_reported() {
-    for (setting, is_reported) in
-        [("", true), ("COMPRESS_OFFLINE = True", false), ("COMPRESS_ENABLED = False", false)]
-    {
-        let settings = format!("STATICFILES_FINDERS = ['compressor.finders.CompressorFinder']\n{setting}\n");
-        let example = Example::new(&[
-            ("requirements.txt", "django\ndjango-compressor\n"),
-            (
-                "manage.py",
-                "import django\nos.environ.setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings')\n",
-            ),
-            ("shop/wsgi.py", "application = get_wsgi_application()\n"),
-            ("shop/settings.py", &settings),
-        ]);
-        assert_eq!(example.unmet("", &[]).contains("compressed-files"), is_reported, "{setting}");
-    }
 }

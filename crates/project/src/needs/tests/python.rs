@@ -1,6 +1,6 @@
 //! Django, Flask and FastAPI.
 
-use super::{Example, accept_guesses};
+use super::Example;
 use crate::needs::waiting;
 
 const SQLITE: &str = "DATABASES = {'default': {\n    'ENGINE': 'django.db.backends.sqlite3',\n    'NAME': BASE_DIR / 'db.sqlite3',\n}}\n";
@@ -26,19 +26,11 @@ fn django_gets_a_database_a_queue_and_its_own_address() {
     let example =
         django("psycopg\ncelery\nredis", settings).with(&[("shop/celery.py", "app = Celery('shop')")]);
     let file = example.check(
-        "database redis migrations workers schedules SECRET_KEY ALLOWED_HOSTS DEBUG STRIPE_SECRET_KEY",
-        &[
-            "instances = 2",
-            "rehearse = true",
-            "# command = \"celery -A shop.celery worker",
-            "# exclusive = true",
-            "DEBUG = \"false\"",
-            "${TEMPS_HOSTS}",
-            "${REDIS_URL.port}/2",
-        ],
+        "database redis migrations workers SECRET_KEY ALLOWED_HOSTS DEBUG STRIPE_SECRET_KEY",
+        &["instances = 2", "rehearse = true", "DEBUG = \"false\"", "${TEMPS_HOSTS}", "${REDIS_URL.port}/2"],
     );
     let names = ["DATABASE_URL", "REDIS_URL"].map(str::to_owned).into();
-    let text = accept_guesses(&waiting::turn_on(&file.text, &names).0);
+    let text = waiting::turn_on(&file.text, &names).0 + "[processes.worker]\ncommand = 'celery worker'\n";
     assert_eq!(example.unmet(&text, &[]), "database redis SECRET_KEY STRIPE_SECRET_KEY");
     let dismissed = format!("{text}[needs]\nignore = [\"redis\", \"STRIPE_SECRET_KEY\"]");
     assert_eq!(example.unmet(&dismissed, &["DATABASE_URL"]), "SECRET_KEY");
@@ -73,10 +65,9 @@ fn a_dockerfile_for_development_is_not_used() {
 }
 
 #[test]
-fn production_settings_and_fixed_hosts_are_named() {
-    let settings =
-        [("shop/settings_prod.py", "from .settings import *\nALLOWED_HOSTS = ['shop.example.com']\n")];
-    django("", "").with(&settings).check("ALLOWED_HOSTS DJANGO_SETTINGS_MODULE", &["\"shop.settings_prod\""]);
+fn production_settings_are_chosen() {
+    let settings = [("shop/settings_prod.py", "from .settings import *\n")];
+    django("", "").with(&settings).check("DJANGO_SETTINGS_MODULE", &["\"shop.settings_prod\""]);
 }
 
 #[test]
@@ -195,7 +186,7 @@ fn a_version_from_git_is_replaced() {
 
 #[test]
 fn names_that_refer_to_nothing_are_reported() {
-    let text = "[derived_env]\nA = '${PORT}'\nB = '${TEMPS_ULR}'\nC = '${TEMPS_URL}'\n[needs]\nignore = ['redis', 'reddis']";
+    let text = "[derived_env]\nA = '${PORT}'\nB = '${TEMPS_ULR}'\nC = '${TEMPS_URL}'\n[needs]\nignore = ['redis', 'sign-up', 'reddis']";
     assert_eq!(django("", "").unmet(text, &[]), "A B ignore");
 }
 
@@ -226,12 +217,4 @@ fn models_without_migrations_get_no_release_command() {
     let example = django("", SQLITE).with(&[("shop/models.py", "class Note(models.Model): pass")]);
     let file = example.check("sqlite migrations", &[]);
     assert!(!file.text.contains("[release]") && format!("{:?}", file.needs).contains("makemigrations"));
-}
-
-#[test]
-fn a_closed_sign_up_is_named_until_it_is_set_or_dismissed() {
-    let example = flask("", "class Core(BaseModel):\n    ENABLE_REGISTRATION: bool = False");
-    let text = example.check("sqlite sign-up", &[]).text;
-    assert_eq!(example.unmet(&text, &["CORE__ENABLE_REGISTRATION"]), "");
-    assert_eq!(example.unmet(&format!("{text}\n[needs]\nignore = ['sign-up', 'compressed-files']"), &[]), "");
 }

@@ -35,7 +35,7 @@ fn a_command_that_only_runs_a_migration_tool_is_adopted() {
 }
 
 #[test]
-fn other_commands_are_guesses() {
+fn other_commands_are_only_named() {
     for line in [
         "psql $DATABASE_URL -f schema.sql",
         "knex migrate:latest && ./unknown",
@@ -50,8 +50,7 @@ fn other_commands_are_guesses() {
     ] {
         for procfile in ["", "release: npm run migrate"] {
             let example = with_script(line).with(&[("Procfile", procfile)]);
-            example.check("database migrations", &["# [release]\n# command = \"npm run migrate\""]);
-            assert_no_release_command(&example, "database migrations", "temps run");
+            assert_no_release_command(&example, "database migrations", "if `npm run migrate` is safe");
         }
     }
     let scripts = json!({ "migrate": "knex migrate:latest", "postmigrate": "knex seed:run" });

@@ -50,9 +50,8 @@ fn the_variables_that_the_project_names_are_listed() {
 fn only_the_user_turns_a_safeguard_off() {
     let code = "new Pool({ url: process.env.DATABASE_URL, ssl: true })\nconst tls = process.env.DB_SSL ?? 'true'\n\
                 const proxy = process.env.TRUST_PROXY ?? 'false'";
-    let lines =
-        ["# DATABASE_URL = \"${MANAGED_DATABASE_URL}?sslmode=no-verify\"", "# DB_SSL = ", "# TRUST_PROXY = "];
-    node("express pg", &json!({}), code).check("database TRUST_PROXY", &lines);
+    let text = node("express pg", &json!({}), code).check("database", &[]).text;
+    assert!(["no-verify", "DB_SSL =", "TRUST_PROXY ="].iter().all(|line| !text.contains(line)), "{text}");
 }
 
 #[test]
@@ -74,7 +73,7 @@ fn scripts_are_followed_only_by_their_paths() {
             ("bin/setup", "exec foreman"),
         ])
     };
-    rails("CMD ./bin/thrust").check("workers", &["# [processes.worker]\n# command = "]);
+    rails("CMD ./bin/thrust").check("workers", &[]);
     for lines in [
         "CMD /rails/bin/setup",
         "COPY bin/setup /start.sh\nCMD /start.sh",
