@@ -11,6 +11,9 @@ use instant_acme::{
     AccountBuilder, AuthorizationStatus, CertificateIdentifier, Error, ExternalAccountKey, Identifier,
     NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
+use rcgen::{
+    CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256,
+};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use temps_core::model::{Acme, Millis};
@@ -236,7 +239,7 @@ async fn complete_order(
     if let Some(failure) = failure {
         return Err(validation_error(&mut order, &kind).await.unwrap_or(failure));
     }
-    let key = order.finalize().await?;
+    let key = finalize(&mut order).await?;
     let deadline = Instant::now() + limit;
     let chain = match order.poll_certificate(&policy).await {
         Err(Error::Timeout(_)) => {
@@ -246,6 +249,25 @@ async fn complete_order(
         chain => chain?,
     };
     Ok((chain, key))
+}
+
+/// Requests the certificate, and returns its private key. The library's own request has a P-384 key, whose
+/// signature would make every TLS handshake several times as expensive.
+async fn finalize(order: &mut Order) -> Result<String, OrderError> {
+    let (mut names, mut identifiers) = (Vec::new(), order.identifiers());
+    while let Some(identifier) = identifiers.next().await {
+        names.push(identifier?.to_string());
+    }
+    let (request, key) = signing_request(names)
+        .map_err(|error| OrderError::new(format!("cannot create the certificate's key: {error}")))?;
+    order.finalize_csr(request.der()).await?;
+    Ok(key.serialize_pem())
+}
+
+fn signing_request(names: Vec<String>) -> Result<(CertificateSigningRequest, KeyPair), rcgen::Error> {
+    let (mut params, key) = (CertificateParams::new(names)?, KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?);
+    params.distinguished_name = DistinguishedName::new();
+    Ok((params.serialize_request(&key)?, key))
 }
 
 /// Creates an order. For a renewal, sets the `replaces` field if the ACME server supports it.

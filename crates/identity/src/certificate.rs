@@ -135,7 +135,7 @@ mod tests {
         params.distinguished_name.push(DnType::OrganizationName, "Ann's\u{7} shop");
         params.not_before = rcgen::date_time_ymd(2026, 1, 1);
         params.not_after = rcgen::date_time_ymd(2027, 1, 1);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
     }
 

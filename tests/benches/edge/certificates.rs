@@ -12,7 +12,7 @@ pub(super) fn self_signed_certificate(host: &str) -> Result<ServerCertificate> {
     let names = vec![host.to_owned()];
     let params = CertificateParams::new(names.clone()).context("creating a certificate")?;
     let not_after = u64::try_from(params.not_after.unix_timestamp())? * 1_000;
-    let key = KeyPair::generate().context("generating a key")?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context("generating a key")?;
     let chain = params.self_signed(&key).context("signing a certificate")?.pem();
     Ok(ServerCertificate { names, chain, key: key.serialize_pem(), not_after })
 }
@@ -27,7 +27,7 @@ impl CertificateAuthority {
     pub(super) fn new() -> Result<Self> {
         let mut params = CertificateParams::new(Vec::new()).context("creating the CA certificate")?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().context("generating a key")?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context("generating a key")?;
         let pem = params.self_signed(&key).context("signing the CA certificate")?.pem();
         Ok(Self { pem, issuer: Issuer::new(params, key) })
     }
@@ -38,7 +38,7 @@ impl CertificateAuthority {
             .context("creating a certificate")?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().context("generating a key")?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context("generating a key")?;
         let certificate = params.signed_by(&key, &self.issuer).context("signing a certificate")?;
         fs::create_dir_all(dir)?;
         fs::write(dir.join("ca.pem"), &self.pem)?;

@@ -152,10 +152,10 @@ pub fn generate_certificate(names: &[&str]) -> Result<[String; 3]> {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     // OpenSSL takes a certificate with the name of its issuer for self-signed.
     params.distinguished_name.push(rcgen::DnType::CommonName, "Test root");
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let root = params.self_signed(&key)?.pem();
     let issuer = Issuer::new(params, key);
-    let leaf_key = KeyPair::generate()?;
+    let leaf_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
     let certificate = CertificateParams::new(names)?.signed_by(&leaf_key, &issuer)?;
     Ok([certificate.pem(), leaf_key.serialize_pem(), root])

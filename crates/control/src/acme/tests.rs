@@ -108,3 +108,9 @@ fn distinguishes_transient_errors_from_rate_limits() {
     });
     assert_eq!(error_flags, [(true, false), (false, true), (false, false)]);
 }
+
+#[test]
+fn certificates_get_p256_keys() {
+    let (_, key) = super::signing_request(vec!["shop.example".to_owned()]).unwrap();
+    assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+}

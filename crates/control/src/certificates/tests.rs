@@ -41,7 +41,7 @@ impl MockAcmeServer {
     async fn start(window: (i64, i64)) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let cert = CertificateParams::new(vec!["localhost".to_owned()]).unwrap().self_signed(&key).unwrap();
         let (chain, key) = (cert.der().clone(), PrivatePkcs8KeyDer::from(key.serialize_der()));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -187,11 +187,16 @@ fn test_certificate(name: &str) -> (Certificate, String) {
     let mut ca_params = CertificateParams::default();
     ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     ca_params.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(b"issuer".to_vec());
-    let ca = CertifiedIssuer::self_signed(ca_params, KeyPair::generate().unwrap()).unwrap();
+    let ca = CertifiedIssuer::self_signed(
+        ca_params,
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
+    .unwrap();
     let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
     params.use_authority_key_identifier_extension = true;
     params.serial_number = Some(SerialNumber::from_slice(&[0x07, 0x08, 0x09]));
-    let leaf_cert = params.signed_by(&KeyPair::generate().unwrap(), &ca).unwrap();
+    let leaf_cert =
+        params.signed_by(&KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), &ca).unwrap();
     let now = wall_clock();
     let certificate = Certificate {
         names: [name.to_owned()].into(),

@@ -70,7 +70,7 @@ mod tests {
         let mut params = CertificateParams::new(vec![format!("{name}.test")]).unwrap();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = match signer {
             Some(issuer) => params.signed_by(&key, issuer),
             None => params.self_signed(&key),

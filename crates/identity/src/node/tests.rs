@@ -74,7 +74,7 @@ fn signed_certificate_identifies_its_node() {
 #[test]
 fn ignores_names_in_csr() {
     let ca = ClusterCa::create("test").unwrap();
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let params = rcgen::CertificateParams::new(vec!["node-1.temps.internal".to_owned()]).unwrap();
     let csr = params.serialize_request(&key).unwrap();
     let cert = ca.sign_node(csr.der(), NodeId(9)).unwrap();

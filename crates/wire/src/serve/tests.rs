@@ -264,7 +264,7 @@ async fn peers_reconnect_after_node_restart() {
 /// Creates a self-signed certificate. Also returns the root certificate that a browser must trust.
 fn self_signed_cert(names: &[&str], not_after: u64) -> (ServerCertificate, CertificateDer<'static>) {
     let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let cert = CertificateParams::new(names.clone()).unwrap().self_signed(&key).unwrap();
     (ServerCertificate { names, chain: cert.pem(), key: key.serialize_pem(), not_after }, cert.der().clone())
 }

@@ -160,7 +160,10 @@ impl Site {
 
     /// Uploads a self-signed certificate, and keeps it in a file named after the domain.
     pub(super) fn upload_certificate(&self, domain: &str, lifetime: Duration) -> Result {
-        let (key, mut params) = (KeyPair::generate()?, CertificateParams::new([domain.to_owned()])?);
+        let (key, mut params) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+            CertificateParams::new([domain.to_owned()])?,
+        );
         params.not_after = std::time::SystemTime::try_from(self.clock.now() + lifetime)?.into();
         let file = self.path(domain);
         fs::write(&file, params.self_signed(&key)?.pem())?;

@@ -31,10 +31,10 @@ const MAX_BODY_BYTES: usize = 64 << 10;
 pub(super) fn tls_config(name: &str) -> (Arc<ServerConfig>, String) {
     let mut params = CertificateParams::new(Vec::new()).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let root_pem = params.self_signed(&key).unwrap().pem();
     let issuer = Issuer::new(params, key);
-    let server_key = KeyPair::generate().unwrap();
+    let server_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let certificate =
         CertificateParams::new(vec![name.to_owned()]).unwrap().signed_by(&server_key, &issuer).unwrap();
     let key = PrivateKeyDer::Pkcs8(server_key.serialize_der().into());

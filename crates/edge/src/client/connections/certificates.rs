@@ -161,7 +161,7 @@ pub(crate) fn challenge_config(host: &str, authorization: &str) -> Result<Arc<Se
     let generate_cert = || {
         let mut params = CertificateParams::new(vec![host.to_owned()])?;
         params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest.as_ref())];
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         Ok::<_, rcgen::Error>((params.self_signed(&key)?, key))
     };
     let (certificate, key) = generate_cert().map_err(|error| error.to_string())?;

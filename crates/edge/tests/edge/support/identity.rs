@@ -16,7 +16,7 @@ impl Authority {
     pub(crate) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
         Self { pem, issuer: Issuer::new(params, key) }
     }
@@ -31,7 +31,7 @@ impl Authority {
         let mut params = CertificateParams::new(names.clone()).unwrap();
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(2100 + years, 1, 1);
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let chain = params.signed_by(&key, &self.issuer).unwrap().pem();
         let not_after = u64::try_from(params.not_after.unix_timestamp()).unwrap() * 1_000;
         ServerCertificate { names, chain, key: key.serialize_pem(), not_after }
@@ -42,7 +42,7 @@ impl Authority {
         let mut params = CertificateParams::new(vec![format!("node-{node}.temps.internal")]).unwrap();
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         fs::create_dir_all(directory).unwrap();
         fs::write(directory.join("ca.pem"), &self.pem).unwrap();
