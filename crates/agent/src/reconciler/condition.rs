@@ -220,7 +220,10 @@ mod tests {
             (320, 256, None),
         ];
         for (recorded_mib, free_mib, expected) in cases {
-            let reported_bytes = condition_with_free_disk(free_mib)
+            let mut condition = condition_with_free_disk(free_mib);
+            // Without a size, only the amount of free space decides whether it is low.
+            condition.disk_size = None;
+            let reported_bytes = condition
                 .pending_update(&recorded_facts(recorded_mib), now)
                 .and_then(|facts| facts.free_disk);
             assert_eq!(reported_bytes, expected.map(|mib: u64| mib * MIB), "{recorded_mib} -> {free_mib}");

@@ -101,20 +101,10 @@ async fn runs_a_command_with_the_release_of_a_deployment_or_says_why_not() {
     run("2").await.refused("deployment", "has no deployment #2");
     run("x").await.refused("deployment", "whole number");
 
-    type Change = fn(&mut Node);
-    let changes: [(Change, &str); 2] = [
-        (
-            |node| node.version = "0.16.0".to_owned(),
-            "needs temps 0.17 or newer, but its node node-1 runs 0.16.0",
-        ),
-        (|node| node.artifacts = Default::default(), "has been removed from the nodes; deploy it again"),
-    ];
-    for (change, expected) in changes {
-        let mut state = (*cluster.log.state()).clone();
-        state.nodes.update_where(|_| true, change);
-        let error = error_of(&cluster.serve_state(state).await, &standalone).await;
-        assert!(error.contains(expected), "{error}");
-    }
+    let mut state = (*cluster.log.state()).clone();
+    state.nodes.update_where(|_| true, |node| node.artifacts = Default::default());
+    let error = error_of(&cluster.serve_state(state).await, &standalone).await;
+    assert!(error.contains("has been removed from the nodes; deploy it again"), "{error}");
 }
 
 #[tokio::test]

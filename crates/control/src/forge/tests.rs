@@ -2,7 +2,6 @@
 //! black-box tests cover Gitea with the real server.
 
 mod app;
-pub(crate) mod old_format;
 mod reports;
 
 use std::collections::BTreeSet;

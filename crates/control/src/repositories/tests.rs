@@ -17,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use super::poller::Poller;
 use super::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
 use crate::Duty;
-use crate::forge::tests::old_format::OldFormatLedger;
 use crate::forge::tests::{bitbucket_pull, connect, deploy, github_pull, respond, token};
 use crate::mock::MockHttpServer;
 use crate::testing::{HANG_TIMEOUT, bootstrap_ledger, seal, write};
@@ -225,35 +224,6 @@ async fn sync_and_connect_ask_git_to_retry_early() {
     write(&fixture.ledger, Command::Repositories(RepositoryCommand::Poll { project: "shop".to_owned() }))
         .await;
     assert_eq!(fixture.poll(&mut poller, "delayed").await, ["refs/heads/main delayed"]);
-}
-
-#[tokio::test]
-async fn deploys_and_shows_problems_in_the_older_log_format() {
-    let api_status = Arc::new(AtomicU16::new(200));
-    let status = Arc::clone(&api_status);
-    let mock = MockHttpServer::start(move |_, _| {
-        (status.load(Ordering::Relaxed), json!([github_pull(7, "ann")]).to_string())
-    })
-    .await;
-    let fixture = Fixture::new().await;
-    write(&fixture.ledger, connect(Forge::Github, &mock, &token("t0ken"))).await;
-    let ledger = OldFormatLedger::new(Arc::clone(&fixture.ledger));
-    let repository = || ledger.state().repositories.values().next().unwrap().clone();
-    let mut poller = Poller::new(ledger.clone(), fixture.git.clone(), &seal(), "shop", &repository());
-    assert_eq!(fixture.poll(&mut poller, "broken").await, ["refs/pull/7 6dcb09b"]);
-    assert_eq!(repository().failure.unwrap(), "refs/heads/main: the disk is full");
-
-    api_status.store(502, Ordering::Relaxed);
-    assert_eq!(fixture.poll(&mut poller, "m1").await, ["refs/heads/main m1"]);
-    assert!(repository().failure.unwrap().starts_with("pull requests: "));
-    assert!(repository().pull_requests.contains_key(&7), "the preview would be removed");
-    let index = ledger.state().index;
-    fixture.poll(&mut poller, "m1").await;
-    assert_eq!(ledger.state().index, index, "the same result must not be written again");
-
-    api_status.store(200, Ordering::Relaxed);
-    fixture.poll(&mut poller, "m1").await;
-    assert_eq!(repository().failure, None);
 }
 
 #[tokio::test]

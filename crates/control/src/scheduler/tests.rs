@@ -8,7 +8,7 @@ use temps_core::model::{
     Spec,
 };
 use temps_core::plan::Plan;
-use temps_core::version::DATABASES_FORMAT;
+use temps_core::version::FORMAT_0_17;
 use temps_ledger::Ledger;
 use tokio_util::sync::CancellationToken;
 
@@ -74,12 +74,12 @@ async fn drives_deployment_to_completion() {
 }
 
 #[tokio::test]
-async fn each_version_can_be_downgraded_for_the_whole_delay() {
+async fn upgraded_cluster_can_be_downgraded_for_the_whole_delay() {
     let ledger = bootstrap_ledger().await;
     let mut state = ClusterState::clone(&ledger.state());
     let mut scheduler = Scheduler::new(ledger);
-    state.version = DATABASES_FORMAT;
-    for (version, is_newer) in [("0.15.0", false), ("0.16.0", true), (env!("CARGO_PKG_VERSION"), true)] {
+    state.version = FORMAT_0_17;
+    for (version, is_newer) in [("0.17.0", false), (env!("CARGO_PKG_VERSION"), true)] {
         state.nodes.get_mut(&NodeId(1)).unwrap().version = version.to_owned();
         assert!(!scheduler.is_upgrade_due(&state), "{version}");
         if let Some((_, since)) = &mut scheduler.upgradable_since {

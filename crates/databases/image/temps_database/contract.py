@@ -205,7 +205,9 @@ class PostgresPasswords(TypedDict):
 
 
 class Instructions(TypedDict):
-    """The base of the instructions for every kind of container."""
+    # Only the programs of earlier versions read these.
+    protocol: int
+    accepts_revision: bool
 
 
 class BackupInstructions(Instructions):

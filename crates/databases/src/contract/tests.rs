@@ -35,7 +35,9 @@ fn check_reports<T: Serialize + DeserializeOwned>(name: &str) {
 #[test]
 fn instructions_match_the_examples() {
     check_instructions::<PostgresCopy>("PostgresCopy");
-    check_instructions::<RehearsalRequest>("RehearsalRequest");
+    for example in examples(include_str!("../../contract/instructions.json"), "RehearsalRequest") {
+        assert_eq!(serde_json::to_value(decode::<RehearsalRequest>(&example)).unwrap(), example);
+    }
     check_instructions::<ValkeyCopy>("ValkeyCopy");
     check_instructions::<PoolInstructions>("PoolInstructions");
     check_instructions::<BackupInstructions>("BackupInstructions");

@@ -87,8 +87,12 @@ async fn snapshots_less_often_when_state_is_large() {
         let (id, kind) = (EventId { index: 1, position }, EventKind::Watching { duration: 1 });
         (id, Event { id, wall_time: 0, deployment: Some(DeploymentId(1)), environment: None, kind })
     };
-    let state =
-        ClusterState { index: 10, events: (0..1_000).map(event).collect(), ..ClusterState::default() };
+    let state = ClusterState {
+        index: 10,
+        version: temps_core::command::LOG_FORMAT,
+        events: (0..1_000).map(event).collect(),
+        ..ClusterState::default()
+    };
     let directory = tempfile::tempdir().unwrap();
     crate::force_new_cluster(
         directory.path(),

@@ -222,7 +222,7 @@ impl Records {
         self.db.latest_sequence_number()
     }
 
-    fn family(&self, name: &str) -> &ColumnFamily {
+    pub(super) fn family(&self, name: &str) -> &ColumnFamily {
         self.db.cf_handle(name).expect("all column families were opened")
     }
 

@@ -112,20 +112,14 @@ async fn builds_one_image_at_a_time_and_cancels_unassigned_builds() {
 }
 
 #[tokio::test]
-async fn reports_lack_of_memory_once_log_format_allows() {
-    use temps_core::version::{FORMAT_0_16, FORMAT_0_17};
-    for (log_format, expected) in [(FORMAT_0_16, false), (FORMAT_0_17, true)] {
-        let mut harness = Harness::new();
-        let error =
-            BuildError::Failed { reason: "killed".to_owned(), log_tail: Vec::new(), out_of_memory: true };
-        harness.builder.push_result(Err(error));
-        harness.assign_builds(&[(D1, build_task("a"))]);
-        harness.reconciler.assignment.log_format = log_format;
-        harness.reconciler.initialize();
-        harness.run_until("failure reported", |h| !h.build_results().is_empty()).await;
-        let result = &harness.build_results()[0];
-        assert_eq!(matches!(result, Observation::BuildFailed { out_of_memory: true, .. }), expected);
-    }
+async fn reports_lack_of_memory() {
+    let mut harness = Harness::new();
+    let error = BuildError::Failed { reason: "killed".to_owned(), log_tail: Vec::new(), out_of_memory: true };
+    harness.builder.push_result(Err(error));
+    harness.assign_builds(&[(D1, build_task("a"))]);
+    harness.reconciler.initialize();
+    harness.run_until("failure reported", |h| !h.build_results().is_empty()).await;
+    assert!(matches!(&harness.build_results()[0], Observation::BuildFailed { out_of_memory: true, .. }));
 }
 
 #[tokio::test]

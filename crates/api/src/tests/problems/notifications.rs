@@ -49,10 +49,6 @@ fn check_notice(healthy: &World, mut begun: World, lasting: &World, row: &Docume
     };
     assert_eq!(topics_after_end(lasting), Vec::from_iter((row.severity == "problem").then_some("resolved")));
 
-    let mut upgrading = begun.state.clone();
-    upgrading.version = FORMAT_0_16;
-    assert!(plan_records(&upgrading, &begun.clocks()).is_none(), "older nodes cannot apply records");
-
     begun.record_for(20_000);
     assert!(topics(&begun).is_empty() && topics_after_end(&begun).is_empty(), "a brief problem is announced");
 }

@@ -9,10 +9,8 @@ use super::{Cli, TestUser};
 #[tokio::test]
 async fn lists_archives() {
     let user = TestUser::new().await;
-    user.cluster().assets.needs_upgrade = true;
     let output = user.run("assets list -p shop").await;
     assert_eq!(output.stdout, "shop (production) has no archived assets.\n");
-    assert!(output.stderr.contains("temps cluster upgrade"), "{output:?}");
 
     let archives = vec![
         AssetArchive { release: 12, state: "pending".to_owned(), in_use: true, ..AssetArchive::default() },

@@ -64,7 +64,7 @@ async fn removal_names_linking_projects_before_confirmation() {
         linking("my-app", "production", "production"),
         linking("shop", "production", "production"),
         linking("shop", "pr-1", "preview"),
-        linking("blog", "staging", ""),
+        linking("blog", "staging", "staging"),
     ];
     for (arguments, sources) in [
         ("", "shop (production), shop (pr-1), blog (staging)"),

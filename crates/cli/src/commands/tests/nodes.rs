@@ -184,3 +184,16 @@ i7  web of shop (production), release r3, on n2: draining
     assert_eq!(value["story"][2]["kind"], "withdrawn");
     assert_eq!(user.run("deployments why i8").await.code, 1);
 }
+
+#[tokio::test]
+async fn refuses_a_cluster_with_a_node_from_before_0_17_unless_that_is_lost() {
+    let user = TestUser::new().await;
+    for (version, status, code) in [("0.16.0", "up", 6), ("0.16.0", "lost", 0), ("0.17.0", "up", 0)] {
+        let (version, status) = (version.to_owned(), status.to_owned());
+        user.cluster().nodes =
+            vec![temps_wire::proto::Node { name: "n1".to_owned(), version, status, ..Default::default() }];
+        let output = user.run("assets list -p shop").await;
+        let names_remedy = output.stderr.contains("n1 (0.16.0); upgrade every node to 0.17");
+        assert_eq!((output.code, names_remedy), (code, code == 6), "{output:?}");
+    }
+}

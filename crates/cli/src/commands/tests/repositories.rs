@@ -40,20 +40,3 @@ fn app_needs_both_flags_and_no_token() {
         assert!(!is_valid(&format!("{APP_FLAGS} {flag}")), "{flag}");
     }
 }
-
-#[tokio::test]
-async fn refuses_only_the_flags_that_an_older_node_would_ignore() {
-    let user = TestUser::new().await;
-    user.write_file("app.pem", "KEY");
-    user.write_file("token.txt", "t0ken");
-    user.cluster().nodes =
-        vec![Node { name: "n1".to_owned(), version: "0.10.0".to_owned(), ..Node::default() }];
-    for (flags, expected) in [(APP_FLAGS, "--app-id needs temps 0.11"), (API_FLAGS, "--api needs temps 0.11")]
-    {
-        let output = user.run(&format!("{CONNECT} {flags}")).await;
-        assert!(output.code == Code::Conflict.number() && output.stderr.contains(expected), "{output:?}");
-    }
-    assert!(user.cluster().repositories.is_empty());
-    assert_eq!(user.run(&format!("{CONNECT} --token-file token.txt")).await.code, 0);
-    assert_eq!(user.cluster().repositories[0].token, "t0ken");
-}

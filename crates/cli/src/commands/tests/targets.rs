@@ -274,7 +274,8 @@ async fn a_deployment_of_another_target_is_left_alone() {
             let output = setup.run(&mut definition, &line, &[]).await;
             let texts = ["#7 of flag-project (flag-stage)", origin, "-p flag-project -e flag-stage"];
             assert!(output.code == 6 && texts.iter().all(|text| output.stderr.contains(text)), "{output:?}");
-            assert_eq!(setup.clusters[0].requests.lock().len(), 1, "{}", setup.requests());
+            let count = setup.clusters[0].requests.lock().len();
+            assert_eq!(count, 2, "only the versions and the deployment are read: {}", setup.requests());
         }
     }
 }

@@ -9,7 +9,6 @@ use temps_core::model::{Channel, DeploymentId, Forge, Phase};
 use temps_ledger::{Ledger, MemoryLedger};
 use tokio_util::sync::CancellationToken;
 
-use crate::forge::tests::old_format::OldFormatLedger;
 use crate::forge::tests::{connect, deploy, respond, token};
 use crate::mock::MockHttpServer;
 use crate::testing::{HANG_TIMEOUT, bootstrap_ledger, seal, write};
@@ -140,23 +139,4 @@ async fn deployment_record_is_retried_after_an_outage_and_its_refusal_is_shown()
     let channel = notify_until(&ledger, |channel| channel.pending.is_empty()).await;
     assert_eq!(sent(&mock, "/deployments", "ref").len(), 2);
     assert!(channel.refusals["production"].contains("deployment record: the token lacks permission"));
-}
-
-#[tokio::test]
-async fn refusals_block_no_report_in_the_older_log_format() {
-    let mock = MockHttpServer::start(|request, _| {
-        match request.contains("/statuses/a") || request.contains("/deployments") {
-            true => (403, json!({ "message": "no" }).to_string()),
-            false => (200, "[]".to_owned()),
-        }
-    })
-    .await;
-    let ledger = bootstrap_ledger().await;
-    write(&ledger, connect(Forge::Github, &mock, &token("t0ken"))).await;
-    succeed(&ledger, deploy("a", None)).await;
-    succeed(&ledger, deploy("b", Some(42))).await;
-    let channel = notify_until(&OldFormatLedger::new(ledger), |channel| channel.pending.len() == 1).await;
-    assert_eq!(sent(&mock, "/statuses/a", "state")[..2], ["pending", "success"]);
-    assert_eq!(sent(&mock, "/statuses/b", "state"), ["pending", "success"]);
-    assert!(channel.last_failure.unwrap().reason.starts_with("the token lacks permission"));
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 use temps_core::model::{CommitOutcome, Forge, Repository};
 use temps_ledger::Ledger;
 
-use super::{Fixture, MockHttpServer, OldFormatLedger, Poller, respond, seal};
+use super::{Fixture, MockHttpServer, Poller, respond, seal};
 
 fn add_tags(fixture: &Fixture, numbers: Range<usize>) {
     fixture.git.tags.lock().extend(numbers.map(|n| &*format!("v{n}").leak()));
@@ -50,11 +50,11 @@ async fn only_new_tags_deploy_however_many_there_are() {
 async fn default_branch_deploys_while_other_refs_are_ignored() {
     let (fixture, mock) = (Fixture::new().await, empty_api().await);
     fixture.connect(Forge::Git, &mock).await;
-    let ledger = OldFormatLedger::new(fixture.ledger.clone());
+    let ledger = fixture.ledger.clone();
     let mut poller = Poller::new(ledger, fixture.git.clone(), &seal(), "shop", &fixture.repository());
-    add_tags(&fixture, 0..3_000);
+    add_tags(&fixture, 0..temps_core::model::Repository::MAX_LISTED_REFS);
     assert_eq!(fixture.poll(&mut poller, "m1").await, ["refs/heads/main m1"]);
-    assert!(poller.problems["branches and tags"].contains("upgrade"));
+    assert!(poller.problems["branches and tags"].contains("delete some"));
     fixture.git.tags.lock().truncate(3);
     assert_eq!(fixture.poll(&mut poller, "m2").await, ["refs/heads/main m2"]);
     assert!(poller.problems.is_empty());

@@ -182,14 +182,6 @@ fn refuses_unusable_names_and_too_many_former_domains() {
 }
 
 #[test]
-fn change_needs_all_nodes_upgraded() {
-    let mut cluster = Cluster::new();
-    cluster.state.version = DATABASES_FORMAT;
-    set_node_version(&mut cluster, "0.15.0");
-    assert!(propose(&mut cluster, "admin", set("new.test")).unwrap_err().contains("n1 (0.15.0)"));
-}
-
-#[test]
 fn first_deployment_does_not_take_an_address_that_was_claimed_meanwhile() {
     let mut cluster = Cluster::new();
     cluster.write_ok(deploy_to("shop", "api"));

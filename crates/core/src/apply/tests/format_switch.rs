@@ -1,10 +1,10 @@
-//! Who may switch the log format with a command that needs a newer one.
+//! Which log format a command gets, and who may switch to a newer one.
 
 use super::previews::deploy_preview;
 use super::{Cluster, deploy, spec};
 use crate::command::{Command, Entry, LOG_FORMAT, NewToken};
-use crate::model::{Grant, Role};
-use crate::version::{FORMAT_0_16, for_command, switch_before};
+use crate::model::{Grant, Node, NodeId, Role};
+use crate::version::{FORMAT_0_17, for_command, switch_before};
 
 fn old_cluster() -> Cluster {
     let mut cluster = Cluster::new();
@@ -17,7 +17,7 @@ fn old_cluster() -> Cluster {
         let (name, hash) = (name.to_owned(), name.to_owned());
         cluster.write_ok(Command::CreateToken(NewToken { name, hash, grant, ttl: None }));
     }
-    cluster.state.version = FORMAT_0_16;
+    cluster.state.version = FORMAT_0_17;
     cluster
 }
 
@@ -29,8 +29,8 @@ fn switch(cluster: &Cluster, actor: &str, command: Command) -> Result<Option<Ent
 }
 
 fn with_new_feature(mut command: Command) -> Command {
-    if let Command::Deploy { no_rollback, .. } = &mut command {
-        *no_rollback = true;
+    if let Command::Deploy { spec, .. } = &mut command {
+        spec.routes.public = Some(false);
     }
     command
 }
@@ -63,4 +63,30 @@ fn refused_command_does_not_switch_the_format() {
     }
     let reason = switch(&old_cluster(), "root", command).unwrap_err();
     assert!(!reason.contains("temps cluster upgrade"), "{reason}");
+}
+
+#[test]
+fn chooses_the_format_by_the_versions_of_the_nodes() {
+    let mut state = Cluster::new().state;
+    let first = state.nodes.get(&NodeId(1)).unwrap().clone();
+    let [control_addr, edge_peer, edge_http, version] = [""; 4].map(str::to_owned);
+    let update = Command::UpdateNode { node: first.id, control_addr, edge_peer, edge_http, version };
+    let commands = [update, deploy('a', spec()), with_new_feature(deploy('a', spec())), Command::Upgrade];
+    let (new, newest) = (env!("CARGO_PKG_VERSION"), Some(LOG_FORMAT));
+    for (format, versions, expected) in [
+        (6, [new, "0.1.0", "0.1.0"], [Some(6), None, None, None]),
+        (18, [new, new, "0.15.0"], [Some(18), None, None, Some(22)]),
+        (21, [new, "0.17.0", "0.16.0"], [Some(21), None, None, Some(22)]),
+        (21, [new; 3], [Some(21), None, None, Some(22)]),
+        (22, [new, new, "0.17.0"], [Some(22), Some(22), None, None]),
+        (22, [new; 3], [Some(22), Some(22), newest, newest]),
+        (LOG_FORMAT, [new; 3], [newest; 4]),
+    ] {
+        state.version = format;
+        for (id, version) in (1..).map(NodeId).zip(versions) {
+            state.nodes.insert(id, Node { id, version: version.to_owned(), ..first.clone() });
+        }
+        let formats = commands.each_ref().map(|command| for_command(&state, command).ok());
+        assert_eq!(formats, expected, "format {format} with {versions:?}");
+    }
 }

@@ -5,11 +5,11 @@ use super::{Cluster, deploy, rollback, spec};
 use crate::apply::apply;
 use crate::command::{Command, Entry, Lifecycle, NewSecret, NewToken, Resource, SecretsChange};
 use crate::model::{BuildOptions, Grant, NodeId, Redacted, Role, RuntimeKind, SecretForm, Source};
-use crate::version::for_command;
+use crate::version::FORMAT_0_17;
 
-/// Applies a command as `actor`, in the log format that a leader would choose.
+/// Applies a command as `actor`, in the cluster's log format.
 pub(super) fn propose(cluster: &mut Cluster, actor: &str, command: Command) -> Result<Resource, String> {
-    let version = for_command(&cluster.state, &command).map_err(|error| error.to_string())?;
+    let version = if matches!(command, Command::Upgrade) { FORMAT_0_17 } else { cluster.state.version };
     let (clock, key) = (cluster.clock, Some(format!("key-{}", cluster.state.index)));
     let entry = Entry { version, clock, wall_time: clock, key, actor: actor.to_owned(), command };
     let index = cluster.state.index + 1;
@@ -67,8 +67,7 @@ fn first_use_of_shared_host_needs_deployer_of_both_projects() {
         environment: "production".to_owned(),
         name: name.to_owned(),
     };
-    // The isolation rules take effect as soon as all nodes support them.
-    for version in [12, 13] {
+    for version in [13, FORMAT_0_17] {
         for command in [
             deploy_route("shop", "bank.test", "/login"),
             deploy_route("shop", "bank.localhost", "/login"),
@@ -130,7 +129,6 @@ fn preview_cannot_take_over_configured_environment() {
         environment: "staging".to_owned(),
     });
     cluster.write_ok(set_secret("staging", "CANARY", &[]));
-    cluster.state.version = 12;
     let reason = propose(&mut cluster, "ann", deploy_preview("staging", None)).unwrap_err();
     assert!(reason.contains("that is not a preview"), "{reason}");
 }
@@ -143,11 +141,6 @@ fn retiring_a_secret_updates_previews_that_inherited_it() {
     let first_preview = cluster.succeed(deploy_preview("one", None));
     cluster.succeed(deploy_preview("two", None));
     cluster.write_ok(set_secret("two", "own", &[]));
-    cluster.state.version = 12;
-    set_node_version(&mut cluster, "0.7.0");
-    let reason = propose(&mut cluster, "ann", set_secret("preview", "new", &["KEY"])).unwrap_err();
-    assert!(reason.contains("upgrade them first"), "{reason}");
-    set_node_version(&mut cluster, env!("CARGO_PKG_VERSION"));
     propose(&mut cluster, "ann", set_secret("preview", "new", &["KEY"])).unwrap();
     let values: Vec<_> = cluster.state.releases.values().map(|r| r.variables["KEY"].0.as_str()).collect();
     assert_eq!(values, ["new", "own"], "{first_preview}");
@@ -225,6 +218,4 @@ fn comparable_hash_ignores_only_message_wording() {
     assert_eq!(cluster.state.comparable_hash(), reworded_cluster.state.comparable_hash());
     reworded_cluster.state.notifications.queue.pop_first().unwrap();
     assert_ne!(cluster.state.comparable_hash(), reworded_cluster.state.comparable_hash());
-    set_node_version(&mut cluster, "0.7.0");
-    assert_eq!(cluster.state.comparable_hash(), cluster.state.hash(), "version 0.7.0 hashes the whole state");
 }

@@ -121,75 +121,10 @@ fn scale_reset_restores_configured_instance_count() {
 }
 
 #[test]
-fn writes_only_log_formats_that_all_nodes_support() {
+fn node_that_cannot_read_the_log_does_not_join() {
     let mut cluster = Cluster::new();
-    let stop_command =
-        Command::Lifecycle(Lifecycle::Stop { project: "shop".to_owned(), environment: "x".to_owned() });
-    let log_format = |cluster: &Cluster, command: &Command| for_command(&cluster.state, command);
-    assert_eq!(
-        log_format(&cluster, &deploy('a', spec())),
-        Ok(LOG_FORMAT),
-        "a new cluster starts with the newest log format"
-    );
-
-    // A cluster created by an older version, with a node that still runs that version.
-    cluster.state.version = 0;
-    cluster.state.nodes.get_mut(&NodeId(1)).unwrap().version = "0.1.0".to_owned();
-    let error = log_format(&cluster, &stop_command).unwrap_err().to_string();
-    assert!(error.contains("n1 (0.1.0)"), "{error}");
-    let reserved_name_deploy = deploy_to("pr-1-x", "production");
-    assert_eq!(
-        [&deploy('a', spec()), &reserved_name_deploy].map(|command| log_format(&cluster, command)),
-        [Ok(6), Ok(6)]
-    );
-
-    cluster.state.nodes.get_mut(&NodeId(1)).unwrap().version = env!("CARGO_PKG_VERSION").to_owned();
-    assert_eq!(log_format(&cluster, &deploy('a', spec())), Ok(6), "a downgrade is still possible");
-    assert_eq!(
-        [&stop_command, &reserved_name_deploy].map(|command| log_format(&cluster, command)),
-        [Ok(LOG_FORMAT), Ok(LOG_FORMAT)],
-        "the cluster skips the formats of development versions"
-    );
-
-    cluster.write_ok(Command::CreateProject { name: "shop".to_owned() });
     cluster.write_ok(Command::CreateJoinToken { hash: "j".to_owned(), ttl: 9_000, uses: 1 });
     let mut old_node = new_node("n2", Some("j"));
     old_node.version = "0.1.0".to_owned();
     assert!(cluster.write_err(Command::AddNode(old_node)).contains("too old for this cluster"));
-}
-
-#[test]
-fn raises_the_log_format_only_to_that_of_a_release() {
-    let mut cluster = Cluster::new();
-    let mut spec_of_format_17 = spec();
-    spec_of_format_17.health.start_interval += 1;
-    let commands = [
-        deploy('a', spec()),
-        Command::Lifecycle(Lifecycle::Stop { project: "shop".to_owned(), environment: "x".to_owned() }),
-        deploy('a', spec_of_format_17),
-        Command::Upgrade,
-    ];
-    let (this_version, newest) = (env!("CARGO_PKG_VERSION"), Some(LOG_FORMAT));
-    for (active_format, oldest_node, expected) in [
-        (6, "0.1.0", [Some(6), None, None, None]),
-        (6, "0.7.0", [Some(6), Some(12), None, None]),
-        (6, "0.15.0", [Some(6), Some(20), Some(20), None]),
-        (12, "0.14.0", [Some(12), Some(12), None, None]),
-        (12, this_version, [Some(12), Some(12), newest, newest]),
-        // Version 0.15 raised clusters to the formats between the releases too.
-        (13, "0.15.0", [Some(13), Some(13), Some(20), None]),
-        (18, this_version, [Some(18), Some(18), Some(18), newest]),
-        (20, this_version, [Some(20), Some(20), Some(20), newest]),
-        (20, "0.15.0", [Some(20), Some(20), Some(20), None]),
-        (12, "0.16.0", [Some(12), Some(12), Some(21), Some(21)]),
-        (20, "0.16.0", [Some(20), Some(20), Some(20), Some(21)]),
-        (21, "0.16.0", [Some(21), Some(21), Some(21), None]),
-        (21, this_version, [Some(21), Some(21), Some(21), newest]),
-        (LOG_FORMAT, this_version, [newest; 4]),
-    ] {
-        cluster.state.version = active_format;
-        cluster.state.nodes.get_mut(&NodeId(1)).unwrap().version = oldest_node.to_owned();
-        let formats = commands.each_ref().map(|command| for_command(&cluster.state, command).ok());
-        assert_eq!(formats, expected, "format {active_format} with {oldest_node}");
-    }
 }

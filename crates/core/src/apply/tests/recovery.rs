@@ -34,14 +34,6 @@ fn recovery_key_must_be_a_public_key() {
     let set_private_key =
         Command::SetRecoveryKey { recipient: "AGE-SECRET-KEY-1".to_owned(), verifier: "ab".repeat(32) };
     assert!(cluster.write_err(set_private_key).contains("age public key"));
-
-    cluster.state.version = 7;
-    assert_eq!(for_command(&cluster.state, &set_recovery_key('p')), Ok(LOG_FORMAT));
-    cluster.state.nodes.get_mut(&NodeId(1)).unwrap().version = "0.2.0".to_owned();
-    assert!(
-        for_command(&cluster.state, &set_recovery_key('p')).is_err(),
-        "an older node would not understand the command"
-    );
 }
 
 #[test]

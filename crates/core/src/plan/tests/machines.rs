@@ -261,28 +261,6 @@ fn starting_on_empty_volumes_requires_explicit_request() {
 }
 
 #[test]
-fn removing_node_with_volumes_requires_newer_log_format() {
-    let mut cluster = Cluster::with_deployment(database_spec());
-    cluster.mark_node_lost(1);
-    cluster.state.version = ASSETS_FORMAT;
-    let remove_node = Command::RemoveNode { node: NodeId(1), force: true };
-    let mut log_format_for = |versions: [&str; 3]| {
-        for (node, node_version) in (1..).zip(versions) {
-            node_version.clone_into(&mut cluster.state.nodes.get_mut(&NodeId(node)).unwrap().version);
-        }
-        version::for_command(&cluster.state, &remove_node).map_err(|refusal| refusal.to_string())
-    };
-    assert_eq!(
-        log_format_for(["0.9.0", "0.15.0", "0.15.0"]),
-        Ok(DATABASES_FORMAT),
-        "the lost node cannot be upgraded"
-    );
-    assert!(
-        log_format_for(["0.9.0", "0.9.0", "0.15.0"]).unwrap_err().contains("n2 (0.9.0); upgrade them first")
-    );
-}
-
-#[test]
 fn exclusive_process_with_volumes_is_not_restarted_while_its_node_is_lost() {
     let mut cluster = Cluster::with_deployment(database_spec());
     cluster.mark_node_lost(1);

@@ -7,11 +7,14 @@ use std::sync::Arc;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogStorageExt;
 use openraft::{EntryPayload, RaftLogReader};
+use rocksdb::WriteBatch;
 use temps_core::command::{Command, Entry};
 use temps_core::model::Redacted;
-use temps_core::version::SECRETS_FORMAT;
+use temps_core::version::FIRST_FORMAT;
+use temps_wire::codec;
 
 use super::{LogStore, StoreKey, log_id, open};
+use crate::store::record::{LOG, encode_plain};
 use crate::types::{LogEntry, SharedEntry};
 
 const CANARY: &str = "CANARY-7f3a91";
@@ -50,7 +53,7 @@ async fn entry_count(path: &Path) -> usize {
 async fn new_cluster_stores_no_plaintext() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("raft");
-    append(&path, 0, SECRETS_FORMAT).await;
+    append(&path, 0, FIRST_FORMAT).await;
     assert!(!contains_plaintext(&path));
     assert_eq!(entry_count(&path).await, 1);
     let result = super::super::open(&path, 1, &StoreKey::derive("other"));
@@ -59,13 +62,16 @@ async fn new_cluster_stores_no_plaintext() {
 }
 
 #[tokio::test]
-async fn stays_plaintext_while_downgrade_is_possible() {
+async fn plaintext_records_of_the_first_version_are_encrypted_at_the_start() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("raft");
-    append(&path, 0, SECRETS_FORMAT - 1).await;
-    assert!(contains_plaintext(&path), "an older version can still read the store");
-    append(&path, 1, SECRETS_FORMAT).await;
-    assert_eq!(entry_count(&path).await, 2);
-    assert!(!contains_plaintext(&path), "the next start encrypts the existing records");
-    assert_eq!(entry_count(&path).await, 2);
+    let (disk, key) = (open(&path, 1).unwrap().0, 0_u64.to_be_bytes());
+    let mut batch = WriteBatch::default();
+    batch.put_cf(disk.family(LOG), key, encode_plain(LOG, &key, &codec::encode(&entry(0, FIRST_FORMAT))));
+    disk.write_durable(batch).unwrap();
+    drop(disk);
+    assert!(contains_plaintext(&path));
+    assert_eq!(entry_count(&path).await, 1);
+    assert!(!contains_plaintext(&path));
+    assert_eq!(entry_count(&path).await, 1);
 }

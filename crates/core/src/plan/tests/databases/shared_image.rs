@@ -111,9 +111,8 @@ fn update_builds_for_one_database_and_for_later_ones() {
 }
 
 #[test]
-fn cluster_of_0_16_builds_each_image_and_keeps_its_format() {
+fn entry_of_0_16_builds_each_image() {
     let (mut cluster, command) = (cluster_with_image(), creation("second", postgres()));
     cluster.state.version = FORMAT_0_16;
-    assert_eq!(version::for_command(&cluster.state, &command), Ok(FORMAT_0_16));
     assert_eq!(image_after(&mut cluster, FORMAT_0_16, 0, command), None);
 }

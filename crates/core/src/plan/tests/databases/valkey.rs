@@ -44,14 +44,6 @@ impl Cluster {
 }
 
 #[test]
-fn creation_needs_a_format_that_older_nodes_lack() {
-    let mut state = Cluster::with_containers().state;
-    state.version = version::DATABASES_FORMAT;
-    state.nodes.get_mut(&NodeId(1)).unwrap().version = "0.16.0".to_owned();
-    assert_eq!(version::for_command(&state, &creation()), Ok(version::FORMAT_0_16));
-}
-
-#[test]
 fn only_the_first_promotion_of_an_epoch_counts() {
     let mut cluster = Cluster::with_valkey();
     let revision = cluster.state.revision;

@@ -56,6 +56,4 @@ fn program_is_outdated_while_a_copy_reports_an_older_revision() {
         assert!(cluster.store(copy(number), StoreWrite::Report(Box::new(report))));
         assert_eq!(cluster.database().outdated_program().is_some(), is_outdated);
     }
-    cluster.state.version = FORMAT_0_16;
-    assert_eq!(cluster.database().outdated_program(), None);
 }
