@@ -1,6 +1,6 @@
 use futures_util::stream;
 use temps_core::command::Observation;
-use temps_core::model::{Node, Role};
+use temps_core::model::Role;
 use temps_identity::token::ApiToken;
 use temps_ledger::Ledger;
 use temps_wire::client::{Client, ClientError};

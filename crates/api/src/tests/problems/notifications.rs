@@ -1,8 +1,7 @@
 //! Checks which notifications a problem queues for a channel that subscribes to everything.
 
 use temps_core::model::{Notification, Topic};
-use temps_core::problems::{Announcement, Problem, ProblemKind, plan_records};
-use temps_core::version::FORMAT_0_16;
+use temps_core::problems::{Announcement, Problem, ProblemKind};
 
 use super::Documented;
 use super::world::{MINUTE, World};

@@ -2,10 +2,8 @@
 
 use clap::Parser;
 use serde_json::Value;
-use temps_wire::proto::Node;
 
 use super::{Cli, TestUser};
-use crate::exit::Code;
 
 const CONNECT: &str = "repositories connect git.example.com/ann/shop -p shop --forge github";
 const APP_FLAGS: &str = "--app-id 123 --app-key-file app.pem";

@@ -3,11 +3,10 @@
 
 use super::{Cluster, deploy, new_node, rollback, spec};
 use crate::apply::tests::domains::with_domain;
-use crate::command::{Command, LOG_FORMAT, Lifecycle, Outcome};
-use crate::model::{EnvironmentId, EnvironmentStatus, NodeId};
+use crate::command::{Command, Lifecycle, Outcome};
+use crate::model::{EnvironmentId, EnvironmentStatus};
 use crate::rollout::rollback_target::next_older_target;
 use crate::routing::domains::names;
-use crate::version::for_command;
 
 pub(super) fn deploy_to(project: &str, environment: &str) -> Command {
     let Command::Deploy { source, spec, .. } = deploy('a', spec()) else { panic!() };

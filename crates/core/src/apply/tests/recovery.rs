@@ -6,7 +6,6 @@ use crate::command::{Command, LOG_FORMAT, Outcome};
 use crate::invariants;
 use crate::model::{Era, EventId, EventKind, NodeId};
 use crate::nodes::assignment::assignment;
-use crate::version::for_command;
 
 fn set_recovery_key(last_char: char) -> Command {
     let recipient = format!("age1{}{last_char}", "q".repeat(57));

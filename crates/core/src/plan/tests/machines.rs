@@ -9,7 +9,6 @@ use crate::model::{
     RuntimeKind, Spec,
 };
 use crate::nodes::drain::may_power_off;
-use crate::version::{self, ASSETS_FORMAT, DATABASES_FORMAT};
 
 impl Cluster {
     /// Returns a cluster with a notification channel and one successful deployment.

@@ -6,7 +6,7 @@ use crate::command::{
     Command, DatabaseChanges, DatabaseRequest, Entry, LOG_FORMAT, NewDatabase, Observation,
 };
 use crate::model::{Artifact, DAY, DatabaseEngine, NodeId};
-use crate::version::{self, FORMAT_0_16};
+use crate::version::FORMAT_0_16;
 use crate::{databases, invariants};
 
 fn context(digest: &str) -> Artifact {

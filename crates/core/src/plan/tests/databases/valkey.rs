@@ -2,11 +2,11 @@
 
 use super::{Cluster, copy, request};
 use crate::command::{Command, DatabaseChanges, DatabaseRequest, NewDatabase, Reboot, StoreWrite};
+use crate::invariants;
 use crate::model::CopyStatus::{self, Disconnected, Primary, Starting, Streaming};
 use crate::model::{Artifact, CopyId, DatabaseEngine, DatabaseRole, NodeId, ReplicationReport, SwitchStage};
 use crate::nodes::drain::may_power_off;
 use crate::routing::table_builder::routes;
-use crate::{invariants, version};
 
 fn creation() -> Command {
     let (engine, context) = (DatabaseEngine::Valkey, Artifact::bundle("c".repeat(64), 1));

@@ -3,7 +3,6 @@
 use super::{Cluster, copy, request};
 use crate::command::{Command, DatabaseChanges, DatabaseRequest, NewDatabase, StoreWrite};
 use crate::model::{Artifact, DatabaseEngine, DatabasePart, PartReport, RepositoryStatus, Source};
-use crate::version::FORMAT_0_16;
 
 /// Returns the build arguments that select the platform. Panics if the command reuses an image.
 fn build_arguments(cluster: &mut Cluster, command: Command) -> [String; 3] {
