@@ -141,7 +141,7 @@ fn redirect_with_cookie(cookie: &str, next: &str) -> Response {
 pub(super) fn safe_redirect_path(next: &str) -> &str {
     let is_local = next.starts_with('/')
         && !next.starts_with("//")
-        && !next.contains(|c: char| c == '\\' || c.is_control());
+        && !next.contains(|c: char| c == '\\' || c.is_control() || !c.is_ascii());
     if is_local { next } else { "/" }
 }
 

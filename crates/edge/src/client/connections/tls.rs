@@ -160,5 +160,17 @@ pub(crate) fn add_hsts(response: &mut Response<ResponseBody>, seconds: u64) {
 fn https_location(host: &str, port: u16, uri: &Uri) -> Option<HeaderValue> {
     let path = uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     let port = if port == 443 { String::new() } else { format!(":{port}") };
-    HeaderValue::try_from(format!("https://{host}{port}{path}")).ok()
+    // The path may have UTF-8, which a header value accepts only as bytes.
+    HeaderValue::try_from(format!("https://{host}{port}{path}").into_bytes()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::https_location;
+
+    #[test]
+    fn redirects_a_target_with_raw_utf8() {
+        let location = https_location("a.test", 443, &"/?q=é".parse().unwrap()).unwrap();
+        assert_eq!(location.as_bytes(), "https://a.test/?q=é".as_bytes());
+    }
 }

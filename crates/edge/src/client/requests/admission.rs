@@ -110,7 +110,7 @@ fn redirect_location(
     let port = port.map_or_else(String::new, |port| format!(":{port}"));
     let path = uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let scheme = if is_secure { "https" } else { "http" };
-    HeaderValue::try_from(format!("{scheme}://{target_host}{port}{path}")).ok()
+    HeaderValue::try_from(format!("{scheme}://{target_host}{port}{path}").into_bytes()).ok()
 }
 
 /// Returns the URI to send to the application, unless it is `uri` itself. A stripped prefix is reported in
@@ -137,7 +137,7 @@ pub(crate) fn rewrite_uri(
     let rest = target.strip_prefix(prefix).unwrap_or(target);
     let rest = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
     let Ok(stripped_path) = PathAndQuery::try_from(rest) else { return new_uri };
-    if let Ok(prefix) = HeaderValue::try_from(prefix) {
+    if let Ok(prefix) = HeaderValue::from_bytes(prefix.as_bytes()) {
         headers.insert(FORWARDED_PREFIX, prefix);
     }
     Some(Uri::from(stripped_path))

@@ -121,7 +121,7 @@ fn add_prefix(location: &HeaderValue, host: &HeaderValue, prefix: &str) -> Optio
     if path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(PATH_DELIMITERS)) {
         return None;
     }
-    HeaderValue::try_from(format!("{}{prefix}{path}", location.strip_suffix(path)?)).ok()
+    HeaderValue::try_from(format!("{}{prefix}{path}", location.strip_suffix(path)?).into_bytes()).ok()
 }
 
 fn without_default_port(authority: &str) -> &str {
