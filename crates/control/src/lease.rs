@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use temps_core::command::Command;
-use temps_core::model::{ClusterState, NodeId, NodeStatus};
+use temps_core::model::{ClusterState, Node, NodeId, NodeStatus};
+use temps_core::version;
 use temps_ledger::Ledger;
 use tracing::warn;
 
@@ -18,19 +19,27 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub struct LivenessMonitor {
     ledger: Arc<dyn Ledger>,
     lease: Duration,
+    /// When this node first checked the others as their leader.
+    first_check: Option<Instant>,
 }
 
 impl LivenessMonitor {
     /// A node is marked as lost when the leader has not heard from it for `lease`.
     #[must_use]
     pub fn new(ledger: Arc<dyn Ledger>, lease: Duration) -> Self {
-        Self { ledger, lease }
+        Self { ledger, lease, first_check: None }
     }
 
-    fn next_change(&self) -> Option<Command> {
-        let state = self.ledger.state();
-        let command =
-            liveness_change(&state, self.ledger.node(), &self.ledger.time_since_contact(), self.lease)?;
+    fn next_change(&mut self) -> Option<Command> {
+        let (state, mut time_since_contact) = (self.ledger.state(), self.ledger.time_since_contact());
+        let running_for = self.first_check.get_or_insert_with(Instant::now).elapsed();
+        // A node that cannot read the log still answers heartbeats. It gets one lease to record a newer version.
+        let is_too_old = |node: &&Node| version::supported_by(&node.version) < version::current(&state);
+        for node in state.nodes.values().filter(is_too_old) {
+            let silence = if node.status == NodeStatus::Lost { Duration::MAX } else { running_for };
+            time_since_contact.entry(node.id).and_modify(|elapsed| *elapsed = silence);
+        }
+        let command = liveness_change(&state, self.ledger.node(), &time_since_contact, self.lease)?;
         if let Command::Liveness { lost, returned } = &command {
             let names = |ids: &[NodeId]| ids.iter().map(|id| state.node_name(*id)).collect::<Vec<_>>();
             warn!(lost = ?names(lost), returned = ?names(returned), "node liveness changed");

@@ -65,6 +65,10 @@ fn old_cluster_switches_only_with_a_majority_of_new_nodes() -> Result {
     cluster.deploy_ok(&App::quick("v2")?)?;
 
     start_after_stop(&mut cluster, 2)?;
+    // The client works only while the old node counts as lost.
+    cluster.nodes[2].use_binary(&old_binary);
+    cluster.nodes[2].restart()?;
+    cluster.deploy_ok(&App::quick("v3")?)?;
     cluster.cli().text(&["nodes", "rm", &cluster.nodes[2].name, "--force", "-y"])?;
     cluster.raise_log_format()?;
     cluster.close()

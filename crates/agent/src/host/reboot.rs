@@ -73,6 +73,10 @@ pub async fn handle_requests(ledger: &dyn Ledger, data_dir: &Path) {
 /// Moves as many instances as possible to other nodes before the machine shuts down.
 pub async fn drain_for_shutdown(ledger: &dyn Ledger, data_dir: &Path) {
     let node = ledger.node();
+    // In an older format, the node's agent does not run.
+    if !ledger.state().format().can_run() {
+        return;
+    }
     info!("the system is shutting down; draining this node");
     let drain_future = async {
         while ledger.time_without_quorum() < QUORUM_TIMEOUT {

@@ -30,9 +30,10 @@ impl Client {
             return Ok(());
         }
         let nodes = self.api(index, key).list_nodes(ListNodesRequest {}).await?.into_inner().nodes;
-        // A lost node cannot be upgraded, and must remain removable.
+        // A lost node cannot be upgraded, and must remain removable. Version 0.7 hides its number from some tokens.
         let is_old = |node: &&Node| {
-            node.status() != Some(NodeState::Lost) && !LogFormat::of_program(&node.version).can_run()
+            node.status() != Some(NodeState::Lost)
+                && (node.version.is_empty() || !LogFormat::of_program(&node.version).can_run())
         };
         let names: Vec<_> =
             nodes.iter().filter(is_old).map(|node| format!("{} ({})", node.name, node.version)).collect();

@@ -15,7 +15,11 @@ impl FakeNode {
     }
 
     pub(super) fn list_nodes(&self, request: Request<ListNodesRequest>) -> Reply<ListNodesResponse> {
-        Ok(Response::new(ListNodesResponse { nodes: self.authorize(&request)?.nodes.clone() }))
+        let mut nodes = self.authorize(&request)?.nodes.clone();
+        for node in nodes.iter_mut().filter(|node| node.version.is_empty()) {
+            env!("CARGO_PKG_VERSION").clone_into(&mut node.version);
+        }
+        Ok(Response::new(ListNodesResponse { nodes }))
     }
 
     pub(super) fn cluster_status(
