@@ -2,9 +2,12 @@
 
 mod description;
 
+use std::sync::LazyLock;
+
 use temps_core::command::{Command, SettingsChange};
 use temps_core::model::{Release, Setting, Settings, Spec, Value};
 use temps_core::releasing::deployment_to_restart;
+use temps_project::file::ProjectFile;
 use temps_wire::proto::{
     self, GetSettingsRequest, GetSettingsResponse, SetSettingsRequest, SetSettingsResponse,
 };
@@ -15,6 +18,13 @@ use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::limits;
 use crate::result::ApiResult;
+
+/// What an empty `temps.toml` deploys.
+static DEFAULTS: LazyLock<Spec> = LazyLock::new(|| {
+    let mut file = ProjectFile::default();
+    file.apply_overload_defaults();
+    file.spec
+});
 
 pub(crate) async fn set(
     context: &ApiContext,
@@ -51,7 +61,7 @@ pub(crate) async fn get(
     let state = context.read_best_effort().await.state;
     let environment = environments::find(&state, &request.project, &request.environment)?;
     let release = state.live_release(environment);
-    let file_spec = release.map(Release::file_spec).unwrap_or_default();
+    let file_spec = release.map_or_else(|| DEFAULTS.clone(), Release::file_spec);
     let settings: Vec<_> = Setting::ALL
         .iter()
         .map(|s| to_proto(*s, environment.settings.0.get(s), release, &file_spec))
@@ -64,10 +74,9 @@ pub(crate) async fn get(
     })
 }
 
-/// Returns the default settings, shown for an environment that does not exist yet. Setting a value creates
-/// the environment.
+/// Returns the default settings, shown for an environment that does not exist yet.
 pub(crate) fn defaults() -> GetSettingsResponse {
-    let settings = Setting::ALL.iter().map(|setting| to_proto(*setting, None, None, &Spec::default()));
+    let settings = Setting::ALL.iter().map(|setting| to_proto(*setting, None, None, &DEFAULTS));
     GetSettingsResponse { settings: settings.collect(), ..GetSettingsResponse::default() }
 }
 
@@ -87,7 +96,7 @@ fn to_proto(
     file_spec: &Spec,
 ) -> proto::Setting {
     let format_value = |value: &Value| setting.format(value);
-    let (file_value, builtin_value) = (setting.of(file_spec), setting.default_value());
+    let (file_value, builtin_value) = (setting.of(file_spec), setting.of(&DEFAULTS));
     let origin = match cluster_value {
         Some(_) => "cluster",
         None if file_value == builtin_value => "default",

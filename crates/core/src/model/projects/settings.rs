@@ -212,12 +212,6 @@ impl Setting {
             (Value::Strategy(strategy), _) => strategy.as_str().to_owned(),
         }
     }
-
-    /// Returns the default value, or `None` if there is no default.
-    #[must_use]
-    pub fn default_value(self) -> Option<Value> {
-        self.of(&Spec::default())
-    }
 }
 
 /// The settings stored for an environment.

@@ -55,7 +55,7 @@ fn each_setting_has_a_unique_key_and_sets_only_its_field() {
             Setting::ALL.iter().filter(|s| s.of(&spec) != s.of(&Spec::default())).collect();
         assert_eq!(changed_settings, [&setting]);
         assert_eq!(setting.of(&spec), Some(value));
-        setting.put(&mut spec, setting.default_value().as_ref());
+        setting.put(&mut spec, setting.of(&Spec::default()).as_ref());
         assert_eq!(spec, Spec::default());
     }
     assert_eq!(Setting::from_key("health.pth"), None);
