@@ -3,7 +3,7 @@
 //! The instance is only checked. It is admitted in the first step, when the release can survive the loss of that node.
 
 use super::evict::should_evict;
-use super::rollback::failure_of;
+use super::judge::instances::failure_of;
 use super::{Plan, placement};
 use crate::command::Action;
 use crate::model::{

@@ -10,6 +10,7 @@ mod early_start;
 mod evict;
 mod goal;
 mod jobs;
+mod judge;
 mod migration;
 mod overlap;
 mod placement;

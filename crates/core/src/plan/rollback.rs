@@ -1,19 +1,20 @@
-//! Decides whether a deployment must be rolled back, based only on replicated state.
+//! Decides whether a deployment must be rolled back: because it is cancelled, because one of its stages fails or
+//! misses its deadline, or because the [judge](super::judge) fails its release.
 
 use std::collections::BTreeSet;
 
 use super::converge::is_stuck_stopping;
+use super::judge::instances::{instance_failure, missed_deadline, new_instances};
+use super::judge::{Judgement, Watch};
 use super::placement::candidate_nodes;
-use super::watch;
-use crate::databases::{failover, migrations};
+use crate::databases::migrations;
 use crate::limits::check_workload;
 use crate::model::{
-    Cause, ClusterState, Deployment, DesiredState, Exit, Instance, Millis, NodeId, NodeStatus, ObservedState,
-    Phase, RELEASE_PROCESS, Release, Source,
+    Cause, ClusterState, Deployment, DesiredState, Instance, Millis, NodeId, NodeStatus, ObservedState,
+    Phase, Release, Source,
 };
 use crate::nodes::assignment::instance_grace_period;
 use crate::nodes::{outage, reach};
-use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::smoke_test;
 use crate::rollout::strategy::limits;
 use crate::routing::acknowledged::is_served_by_all_edges;
@@ -41,13 +42,10 @@ pub(super) fn rollback_cause(state: &ClusterState, deployment: &Deployment, now:
             release.artifact.as_ref().and_then(|_| instance_failure(state, deployment, release, now))
         });
     }
-    // If automatic rollback is disabled, ignore failing requests and workers until the release is live. The
-    // rollout completes, and the deployment fails afterwards.
-    let is_judged = !deployment.no_rollback || deployment.phase == Phase::Watching;
-    smoke_test::failure(deployment)
-        .or_else(|| instance_failure(state, deployment, release, now))
-        .or_else(|| work_failure(state, deployment, release, now).filter(|_| is_judged))
-        .or_else(|| overdue_step(state, deployment, release, now))
+    smoke_test::failure(deployment).or_else(|| match Watch::of_deployment(state, deployment, now)?.judge() {
+        Judgement::Fail(cause) => Some(cause),
+        Judgement::Wait | Judgement::Pass => overdue_step(state, deployment, release, now),
+    })
 }
 
 /// Returns a cause if the current step has passed its deadline and cannot go on.
@@ -74,27 +72,6 @@ fn overdue_step(
     Some(Cause::Deadline { timeout: release.spec.deploy.deadline, waiting_for, log_tail: Vec::new() })
 }
 
-/// Returns a cause if the release's instances pass their health checks, but its requests or workers are
-/// failing.
-fn work_failure(
-    state: &ClusterState,
-    deployment: &Deployment,
-    release: &Release,
-    now: Millis,
-) -> Option<Cause> {
-    let rules = &release.spec.rollback;
-    let is_excused = failover::affects_requests(state, deployment.environment, now)
-        && !has_control_group(state, deployment);
-    let analysis = Analysis::of_deployment(deployment, rules);
-    // Roll back for worker errors only if the previous release was observed for long enough to compare the
-    // two. Without that baseline, the previous release may log just as many errors.
-    let jump = deployment.error_jump.as_deref().filter(|jump| jump.is_conclusive() && rules.on_worker_errors);
-    (analysis.breach(now, watch::latency_counts_at(state, deployment, rules, now)))
-        .or_else(|| analysis.home_page_failure(state, deployment.environment))
-        .filter(|_| !is_excused)
-        .or_else(|| Some(Cause::WorkerErrors { jump: jump.filter(|_| !deployment.is_rollback())?.clone() }))
-}
-
 /// Returns a cause if the release exceeds the limits on processes or instances. Such a release can exist
 /// because older versions of Temps accepted it. An application that already runs above the limits is exempt.
 ///
@@ -106,95 +83,6 @@ fn oversized_release(state: &ClusterState, deployment: &Deployment, release: &Re
         || state.release(deployment.from).is_some_and(|live| check_workload(&live.spec).is_err());
     let node = *state.nodes.keys().next()?;
     (!has_run).then_some(Cause::Build { node, reason, log_tail: Vec::new(), out_of_memory: false })
-}
-
-/// Returns the instances of the new release that the deployment has started, except for its release command.
-fn new_instances<'a>(
-    state: &'a ClusterState,
-    deployment: &'a Deployment,
-) -> impl DoubleEndedIterator<Item = &'a Instance> {
-    let instances = state.instances_created_by(deployment.id).filter(|i| i.release == deployment.to);
-    instances.filter(|i| i.process != RELEASE_PROCESS)
-}
-
-/// Whether the deployment must not end yet, because some of its instances may still recover.
-pub(super) fn awaits_recovery(state: &ClusterState, deployment: &Deployment, now: Millis) -> bool {
-    !deployment.is_promoted
-        && new_instances(state, deployment).any(|i| may_recover(state, deployment, i, now))
-}
-
-/// Whether an instance fails its health check, but may only need time to recover from the loss of a database's copy.
-/// Without surge it gets no time, because it would be stopped before a replacement has shown that the release works.
-fn may_recover(state: &ClusterState, deployment: &Deployment, instance: &Instance, now: Millis) -> bool {
-    instance.was_ready
-        && instance.is_unhealthy()
-        && state.releases.get(&instance.release).is_some_and(|r| limits(&r.spec, &instance.process).surge > 0)
-        && deployment.watch_until.is_none_or(|end| now < end.saturating_add(failover::MAX_FAILOVER_TIME))
-        && failover::has_just_lost_copy(state, deployment.environment, now)
-}
-
-/// Returns a cause if the new instances exit or fail their health checks.
-fn instance_failure(
-    state: &ClusterState,
-    deployment: &Deployment,
-    release: &Release,
-    now: Millis,
-) -> Option<Cause> {
-    let is_failing_over = failover::affects(state, deployment.environment, now);
-    let is_excused = |i: &Instance| {
-        i.excused
-            || i.was_ready && is_failing_over
-            || may_recover(state, deployment, i, now)
-            || is_shared_failure(state, deployment, i)
-    };
-    let has_crash_loop = deployment.crashes >= release.spec.rollback.crash_limit;
-    let failure =
-        new_instances(state, deployment).find_map(|i| failure_of(release, i).filter(|_| !is_excused(i)));
-    failure
-        .or_else(|| has_crash_loop.then(|| crash_loop(deployment.crashes, new_instances(state, deployment))))
-}
-
-/// Returns a cause if an instance exited before it was healthy, or fails its health check.
-pub(super) fn failure_of(release: &Release, instance: &Instance) -> Option<Cause> {
-    if instance.lost {
-        return None;
-    }
-    if let Some(exit) = crash_exit(instance).filter(|_| !instance.was_ready) {
-        return Some(Cause::Exited {
-            instance: instance.id,
-            node: instance.node,
-            exit_reason: exit.describe(),
-            log_tail: exit.log_tail.clone(),
-        });
-    }
-    instance.is_unhealthy().then(|| Cause::Unhealthy {
-        instance: instance.id,
-        node: instance.node,
-        failures: release.spec.health.unhealthy_threshold,
-        last_check: instance.last_check.clone().unwrap_or_else(|| "none".to_owned()),
-        log_tail: instance.log_tail.clone(),
-    })
-}
-
-pub(super) fn crash_loop<'a>(
-    crashes: u32,
-    instances: impl DoubleEndedIterator<Item = &'a Instance>,
-) -> Cause {
-    let last_crash = instances.filter_map(crash_exit).next_back();
-    Cause::CrashLoop {
-        crashes,
-        exit_reason: last_crash.map_or_else(|| "unknown".to_owned(), Exit::describe),
-        log_tail: last_crash.map(|e| e.log_tail.clone()).unwrap_or_default(),
-    }
-}
-
-pub(super) fn missed_deadline(state: &ClusterState, release: &Release, instance: &Instance) -> Cause {
-    let last_check = instance.last_check.as_deref().unwrap_or("nothing reported");
-    Cause::Deadline {
-        timeout: release.spec.deploy.deadline,
-        waiting_for: format!("{} on {} ({last_check})", instance.id, state.node_name(instance.node)),
-        log_tail: instance.log_tail.clone(),
-    }
 }
 
 /// Returns the time at which the current step fails unless an instance becomes healthy first.
@@ -268,21 +156,6 @@ pub(super) fn blocked_route(state: &ClusterState, deployment: &Deployment, proce
             reach::describe_blocked_connection(state, edge, replacements.first()?.node)?
         ))
     })
-}
-
-/// Whether a previously healthy instance is failing while the previous release is failing too. This suggests
-/// a broken shared dependency rather than a bad release. If the failure persists, the deployment still ends
-/// at its deadline.
-fn is_shared_failure(state: &ClusterState, deployment: &Deployment, instance: &Instance) -> bool {
-    let mut old_instances = state
-        .instances_of(deployment.environment, &instance.process)
-        .filter(|i| Some(i.release) == deployment.from && i.release != deployment.to && i.is_active());
-    instance.was_ready && old_instances.any(|i| i.observed == ObservedState::Unready)
-}
-
-/// Returns the instance's exit status if the instance crashed.
-fn crash_exit(instance: &Instance) -> Option<&Exit> {
-    instance.exit.as_ref().filter(|exit| exit.is_crash())
 }
 
 /// If no node can run the release, describes what the deployment is waiting for.

@@ -2,6 +2,7 @@
 //! deployment starts from the instances that are running, which avoids restoring old instances only to
 //! replace them again.
 
+use super::judge::Watch;
 use super::{rollback, target, watch};
 use crate::command::Action;
 use crate::databases::is_alive;
@@ -37,12 +38,14 @@ pub(super) fn plan_takeover(
             ]
             .concat()
         }
-        (Phase::Watching, None)
-            if rollback::rollback_cause(state, deployment, now).is_none()
-                && !rollback::awaits_recovery(state, deployment, now)
-                && !watch::awaits_verdict(state, deployment, deployment.timings.live_at, now) =>
-        {
-            [watch::end(state, deployment, now), vec![begin]].concat()
+        (Phase::Watching, None) if rollback::rollback_cause(state, deployment, now).is_none() => {
+            let live_at = deployment.timings.live_at.unwrap_or_default();
+            match Watch::of_deployment(state, deployment, now) {
+                Some(watch) if !watch.delays_end(deployment, live_at) => {
+                    [watch::end(state, deployment, &watch, now), vec![begin]].concat()
+                }
+                Some(_) | None => Vec::new(),
+            }
         }
         (Phase::Reverting, _) => vec![end(phase_after_revert(deployment)), begin],
         _ => Vec::new(),

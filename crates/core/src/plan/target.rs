@@ -37,7 +37,8 @@ pub(super) fn leave_deployment(
     // verdict may be retried, and this one would then get traffic without having passed the test.
     let verdict =
         verdict_for(state, failed, &cause).filter(|_| smoke_test::pending(state, deployment).is_none());
-    let mut actions: Vec<_> = verdict.map(|verdict| judge(failed.id, verdict, None)).into_iter().collect();
+    let mut actions: Vec<_> =
+        verdict.map(|verdict| record_verdict(failed.id, verdict, None)).into_iter().collect();
     let target = match verdict {
         _ if deployment.phase < Phase::Stepping => None,
         Some(verdict) => target_after(state, environment, deployment, (failed, verdict)),
@@ -50,7 +51,7 @@ pub(super) fn leave_deployment(
     actions
 }
 
-pub(super) fn judge(release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause>) -> Action {
+pub(super) fn record_verdict(release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause>) -> Action {
     Action::Judge { release, verdict, cause }
 }
 
