@@ -3,10 +3,11 @@
 use super::{deployments, processes, requests, wait};
 use crate::databases::failover;
 use crate::model::{
-    ClusterState, DeploymentId, Environment, Millis, RELEASE_PROCESS, ReleaseId, ReleaseVerdict,
+    ClusterState, DeploymentId, Environment, Millis, RELEASE_PROCESS, Release, ReleaseId, ReleaseVerdict,
     RotatedSecrets, TaskKind, WaitSubject,
 };
 use crate::plan::{JobWait, Plan, place_job, probation};
+use crate::rollout::kept;
 use crate::rollout::promotion::can_keep;
 use crate::rollout::rollback_target::{is_same, next_older_target};
 use crate::volumes;
@@ -80,8 +81,16 @@ fn suggested_rollback(state: &ClusterState, environment: &Environment) -> Option
     let targets =
         next_older_target(state, environment).into_iter().chain(state.rollback_targets(environment));
     let releases = targets.filter_map(|id| Some((id, state.releases.get(&state.deployments.get(&id)?.to)?)));
+    // A rollback changes nothing if the releases differ only in what it keeps, such as a database's URL.
+    let changes_nothing = |r: &Release| {
+        kept::after_request(state, environment, r, None).is_some_and(|r| current.is_equivalent(&r))
+    };
     releases
-        .filter(|(_, r)| r.id != current.origin() && !is_same(state, r, current, RotatedSecrets::Keep))
+        .filter(|(_, r)| {
+            r.id != current.origin()
+                && !is_same(state, r, current, RotatedSecrets::Keep)
+                && !changes_nothing(r)
+        })
         // Among the bad releases, prefer one that an operator has rejected. It may well work, and Temps never
         // returns to it automatically.
         .min_by_key(|(_, release)| (release.verdict.is_bad(), release.verdict != ReleaseVerdict::Rejected))
