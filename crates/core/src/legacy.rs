@@ -6,4 +6,5 @@
 mod backoff;
 pub(crate) mod defaults;
 mod domains;
+mod evidence;
 mod upgrade;

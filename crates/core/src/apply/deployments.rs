@@ -3,6 +3,7 @@
 pub(super) mod admission;
 pub(super) mod builds;
 pub(super) mod control;
+mod excuses;
 pub(super) mod failures;
 pub(super) mod instances;
 pub(super) mod operator;

@@ -103,4 +103,6 @@ pub enum Action {
     /// Completes an environment's removal after its last instance has been removed.
     #[serde(rename = "forget")]
     DeleteEnvironment { environment: EnvironmentId },
+    /// Begins or renews an environment's [excuse](crate::model::Excuse), which postpones the verdict on its release.
+    Excuse { environment: EnvironmentId },
 }

@@ -12,9 +12,8 @@ pub(crate) const MAX_FAILOVER_TIME: Millis = 120_000;
 
 /// Whether a database that the environment is linked to is failing over, or has only just done so.
 pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
-    let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
     state.format().excuses_failovers()
-        && databases.any(|database| is_failing_over(DatabaseView::new(state, database), now))
+        && suspects(state, environment, now).any(|view| is_failing_over(view, now))
 }
 
 /// Whether a linked database may be the cause of the environment's failed requests and logged errors.
@@ -22,15 +21,13 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
 /// After the loss of a standby's machine, requests can still fail when another standby has taken over, which ends
 /// [`affects`]. So any copy's lost machine counts too, but only briefly, because a bad release keeps serving meanwhile.
 pub(crate) fn affects_requests(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
-    let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
-    let has_lost_machine = |database| {
-        let view = DatabaseView::new(state, database);
+    let has_lost_machine = |view: DatabaseView<'_>| {
         let is_gone =
             |id| view.node(id).is_some_and(|node| node.unreachable || node.status == NodeStatus::Lost);
         view.copy_ids().any(|id| is_gone(id) && has_failed_within(RECONNECT_TIME, view, id, now))
     };
     affects(state, environment, now)
-        || state.format().excuses_lost_standbys() && databases.any(has_lost_machine)
+        || state.format().excuses_lost_standbys() && suspects(state, environment, now).any(has_lost_machine)
 }
 
 /// Whether a database that the environment is linked to has just lost any of its copies.
@@ -38,14 +35,25 @@ pub(crate) fn affects_requests(state: &ClusterState, environment: EnvironmentId,
 /// Commits also wait when the synchronous standby is lost, but nothing records when another standby has replaced it.
 /// So [`RECONNECT_TIME`] cannot follow that moment. Only the planner uses this, for health checks.
 pub(crate) fn has_just_lost_copy(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
-    let mut databases = state.environments.get(&environment).into_iter().flat_map(|e| linked(state, e));
-    let has_lost_copy = |database| {
-        let view = DatabaseView::new(state, database);
+    suspects(state, environment, now).any(|view| {
         // The loss of a standby gets its time only when the planner has ended its session, which it does at once.
-        let is_unrecorded = |id| database.lock_holder != Some(id) && view.has_dead_session(id);
+        let is_unrecorded = |id| view.database.lock_holder != Some(id) && view.has_dead_session(id);
         view.copy_ids().any(|id| is_unrecorded(id) || has_failed_within(MAX_FAILOVER_TIME, view, id, now))
-    };
-    databases.any(has_lost_copy)
+    })
+}
+
+/// Returns the databases that can excuse the environment's failures. There are none while its excuse is spent.
+fn suspects(
+    state: &ClusterState,
+    environment: EnvironmentId,
+    now: Millis,
+) -> impl Iterator<Item = DatabaseView<'_>> {
+    let environment = state.environments.get(&environment);
+    let environment = environment.filter(|e| e.excuse.is_none_or(|excuse| !excuse.is_spent(now)));
+    environment
+        .into_iter()
+        .flat_map(move |e| linked(state, e))
+        .map(move |database| DatabaseView::new(state, database))
 }
 
 fn is_failing_over(view: DatabaseView<'_>, now: Millis) -> bool {

@@ -141,6 +141,9 @@ pub struct Environment {
     /// back. `None` if the release is not on probation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probation: Option<Box<Probation>>,
+    /// The latest period in which a linked database was failing during a deployment or a probation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excuse: Option<super::Excuse>,
     /// The nodes whose edges report persistent failures of this environment's requests. Each value is the
     /// fraction of requests that failed on that node.
     #[serde(default, skip_serializing_if = "super::is_default")]

@@ -6,6 +6,7 @@ pub(super) mod commit;
 pub(super) mod deployment;
 pub(super) mod deployment_traffic;
 pub(super) mod evidence;
+pub(super) mod excuse;
 pub(super) mod finding;
 pub(super) mod incidents;
 pub(super) mod instance;

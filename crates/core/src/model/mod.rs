@@ -53,6 +53,7 @@ pub use deployments::commit::{Commit, short_hash};
 pub use deployments::deployment::{Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
 pub use deployments::deployment_traffic::{DeploymentTraffic, REPORT_TIMEOUT, ReportRequest};
 pub use deployments::evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
+pub use deployments::excuse::{Excuse, MAX_EXCUSE_TIME};
 pub use deployments::finding::{Finding, Verdict, format_percent};
 pub use deployments::incidents::Incidents;
 pub use deployments::instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};

@@ -6,8 +6,8 @@ pub(super) mod instances;
 use super::waits::requests;
 use crate::databases::failover;
 use crate::model::{
-    Cause, ClusterState, Deployment, Environment, Finding, Instance, Millis, Phase, Probation, Progress,
-    Release, ReleaseVerdict,
+    Cause, ClusterState, Deployment, Environment, Finding, Instance, MAX_EXCUSE_TIME, Millis, Phase,
+    Probation, Progress, Release, ReleaseVerdict,
 };
 use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::visitors;
@@ -165,6 +165,22 @@ impl<'a> Watch<'a> {
         };
         deployment.watch_until.is_some_and(is_over)
             && (self.release.spec.rollback.watch == 0 || !is_unclear())
+    }
+
+    /// Whether an excuse is extending the deployment's watch period.
+    pub(super) fn is_postponed(&self, deployment: &Deployment) -> bool {
+        self.is_excused
+            && self.state.format().postpones_verdicts()
+            && self.release.spec.rollback.watch > 0
+            && deployment.awaits_verdict()
+    }
+
+    /// Returns when a deployment leaves the rest of an extended watch period to a probation. One that contracts the
+    /// schema cannot, because its release command must wait for the verdict.
+    pub(super) fn latest_end(&self, deployment: &Deployment) -> Millis {
+        let longest_watch = self.release.spec.rollback.watch.saturating_add(MAX_EXCUSE_TIME);
+        let live_at = deployment.timings.live_at.filter(|_| !deployment.contracts_schema);
+        live_at.map_or(Millis::MAX, |live_at| live_at.saturating_add(longest_watch))
     }
 
     /// Whether a deployment that could have ended at `since` should wait a little longer, because its requests are

@@ -164,6 +164,7 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     if crate::volumes::is_held(state, environment.id) {
         return volumes::stop_instances(state, environment, plan);
     }
+    watch::plan_excuse(state, environment, now, plan);
     let decisions = probation::plan_probation(state, environment, now, plan);
     let changes_target = decisions.iter().any(|action| matches!(action, Action::Retarget { .. }));
     plan.actions.extend(decisions);

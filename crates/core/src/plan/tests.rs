@@ -42,6 +42,8 @@ pub(crate) struct Cluster {
     state: ClusterState,
     now: u64,
     seq: u64,
+    /// The log format of the entries that the test writes.
+    format: u16,
 }
 
 fn new_node(n: u64) -> NewNode {
@@ -67,7 +69,7 @@ impl Cluster {
     }
 
     fn new() -> Self {
-        let mut cluster = Self { state: ClusterState::default(), now: 1_000, seq: 0 };
+        let mut cluster = Self { state: ClusterState::default(), now: 1_000, seq: 0, format: LOG_FORMAT };
         cluster.write(Command::Init { domain: "localhost".to_owned(), token_hash: "aa".to_owned() });
         cluster.write(Command::CreateJoinToken { hash: "j".to_owned(), ttl: 9_000, uses: 2 });
         for n in 1..=3 {
@@ -83,7 +85,7 @@ impl Cluster {
     fn try_write(&mut self, command: Command) -> Result<Resource, Rejection> {
         let (clock, wall_time) = (self.now, self.now);
         let entry =
-            Entry { version: LOG_FORMAT, clock, wall_time, key: None, actor: "ann".to_owned(), command };
+            Entry { version: self.format, clock, wall_time, key: None, actor: "ann".to_owned(), command };
         let index = self.state.index + 1;
         apply(&mut self.state, index, &entry).result()
     }
@@ -201,6 +203,7 @@ fn describe_action(action: &Action) -> Option<String> {
         Action::Rebalance { instance } => Some(format!("rebalance {instance}")),
         Action::Begin { .. }
         | Action::Judge { .. }
+        | Action::Excuse { .. }
         | Action::Retarget { .. }
         | Action::RecordWait { .. }
         | Action::Advance { .. }

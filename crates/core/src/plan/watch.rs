@@ -1,15 +1,29 @@
-//! Ends the watch period of a deployment whose release has not been rolled back.
+//! Extends a watch period while a linked database fails, and ends that of a deployment whose release has not been
+//! rolled back.
 
 use super::judge::{CHECK_INTERVAL, Judgement, Watch};
 use super::target::{MINOR, record_verdict};
 use super::{Plan, prepare, receipt};
 use crate::command::Action;
+use crate::databases::failover;
 use crate::model::{
     Cause, ClusterState, Deployment, Environment, Millis, Phase, ReleaseVerdict, TargetChange,
 };
 
-/// Returns whether the watch period has ended. If the release's requests still fail too often at that point,
-/// the release goes on probation instead of passing.
+/// Keeps the excuse of an environment with a deployment or a probation up to date.
+pub(super) fn plan_excuse(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut Plan) {
+    let is_watched = state.active_deployment(environment.id).is_some()
+        || environment.probation.is_some() && environment.status.is_active();
+    if is_watched
+        && state.format().postpones_verdicts()
+        && failover::affects_requests(state, environment.id, now)
+        && environment.excuse.is_none_or(|excuse| plan.check_due(now, excuse.until))
+    {
+        plan.actions.push(Action::Excuse { environment: environment.id });
+    }
+}
+
+/// Returns whether the watch period has ended. If the release has not passed by then, it goes on probation.
 pub(super) fn plan_end(
     state: &ClusterState,
     environment: &Environment,
@@ -21,8 +35,10 @@ pub(super) fn plan_end(
     if watch.seems_to_fail() || watch.is_excused {
         plan.schedule_wakeup(now.saturating_add(CHECK_INTERVAL));
     }
-    let end_at = deployment.watch_until.unwrap_or(now);
+    let latest_end = watch.latest_end(deployment);
+    let end_at = deployment.watch_until.unwrap_or(now).min(latest_end);
     if !plan.check_due(now, end_at)
+        || now < latest_end && watch.is_postponed(deployment)
         || watch.delays_end(deployment, end_at)
         || !deployment.contracts_schema && !receipt::collect(state, deployment, now, plan)
     {

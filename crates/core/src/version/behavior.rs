@@ -376,5 +376,8 @@ questions! {
         keeps_removed_databases,
         /// The removal of a secret can be withdrawn while the live release has its value.
         withdraws_removed_secrets,
+        /// The failure of a linked database is recorded as an [excuse](crate::model::Excuse), which extends the watch
+        /// period. In older formats, it erases the evidence against a release.
+        postpones_verdicts,
     }
 }

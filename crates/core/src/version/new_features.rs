@@ -60,4 +60,5 @@ pub(super) fn is_preferred(state: &ClusterState, command: &Command) -> bool {
 fn is_new_action(action: &Action) -> bool {
     use DatabaseStep::{FinishRemoval, Forget, MoveBackups, ReturnBackups};
     matches!(action, Action::Database { step: FinishRemoval | Forget | MoveBackups | ReturnBackups, .. })
+        || matches!(action, Action::Excuse { .. })
 }

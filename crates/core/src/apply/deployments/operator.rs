@@ -88,6 +88,7 @@ impl ApplyContext<'_> {
             backoff_until: 0,
             failures: Vec::new(),
             probation: None,
+            excuse: None,
             failing_edges: Default::default(),
             volume_node: None,
             volumes_lost: None,

@@ -58,6 +58,7 @@ impl ApplyContext<'_> {
             Action::End { deployment, phase } => self.end_deployment(*deployment, *phase),
             Action::Judge { release, verdict, cause } => _ = self.judge(*release, *verdict, cause.as_ref()),
             Action::Retarget { from, to, change, cause } => _ = self.retarget(*from, *to, *change, cause),
+            Action::Excuse { environment } => _ = self.renew_excuse(*environment),
             Action::RecordWait { subject, record, report } => self.record_wait(subject, *record, report),
             Action::Sleep { environment } => self.put_preview_to_sleep(*environment),
             Action::Expire { environment } => self.expire_preview(*environment),
@@ -313,6 +314,7 @@ impl ApplyContext<'_> {
             return;
         }
         deployment.usual_error_lines = Default::default();
+        deployment.excused_error_lines = Default::default();
         self.close_receipt(id);
         let succeeded = phase == Phase::Succeeded;
         if succeeded {

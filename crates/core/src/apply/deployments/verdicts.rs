@@ -52,7 +52,7 @@ impl ApplyContext<'_> {
     }
 
     /// Restarts the watch period of the release on probation.
-    pub(in crate::apply) fn extend_probation(&mut self, id: EnvironmentId) -> Option<()> {
+    pub(crate) fn extend_probation(&mut self, id: EnvironmentId) -> Option<()> {
         let environment = self.state.environments.get(&id).filter(|e| e.probation.is_some())?;
         let until =
             self.state.clock.saturating_add(self.state.release(environment.current)?.spec.rollback.watch);

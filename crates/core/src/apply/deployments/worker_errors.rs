@@ -2,7 +2,10 @@
 
 use crate::apply::ApplyContext;
 use crate::databases::failover;
-use crate::model::{DeploymentId, ErrorJump, ErrorLines, InstanceId, NodeId, Phase, TargetEvent};
+use crate::model::{DeploymentId, ErrorJump, ErrorLines, InstanceId, Millis, NodeId, Phase, TargetEvent};
+
+/// How long after an excuse the reports of nodes may still add lines that were logged during it.
+const COUNTING_DELAY: Millis = 10_000;
 
 impl ApplyContext<'_> {
     /// Records a node's report about the error lines that a worker has logged. Returns `None` if the report
@@ -20,10 +23,16 @@ impl ApplyContext<'_> {
             self.state.active_deployment(environment).filter(|d| d.id == id && d.watches_error_lines())?;
         let previous = deployment.usual_error_lines.get(&process).copied();
         let is_new = worker.release == deployment.to && worker.deployment == Some(id);
-        // Use the highest error rate of the old workers as the baseline. During a database failover, let new
-        // workers raise the baseline too, so that the failover's errors are not blamed on the new release.
-        // Nodes keep counting those errors for a while after the failover ends.
-        if !is_new || failover::affects_requests(self.state, environment, self.state.clock) {
+        let (now, excuse) = (self.state.clock, self.state.environments.get(&environment)?.excuse);
+        let is_excused = failover::affects_requests(self.state, environment, now)
+            || excuse.is_some_and(|excuse| now < excuse.until.saturating_add(COUNTING_DELAY));
+        // A baseline from before the excuse stays, because the database's errors would raise it.
+        if !is_new && previous.is_some() && excuse.is_some_and(|e| deployment.started_at < Some(e.since)) {
+            return None;
+        }
+        // Use the highest error rate of the old workers as the baseline. Before log format 23, new workers raise
+        // it too while they are excused.
+        if !is_new || is_excused && !self.format.postpones_verdicts() {
             let deployment = self
                 .state
                 .deployments
@@ -32,6 +41,14 @@ impl ApplyContext<'_> {
             deployment.usual_error_lines.insert(process, lines);
             return Some(());
         }
+        // Nodes keep counting the lines of an excuse for a whole window, so later counts are reduced by them.
+        if is_excused {
+            self.state.deployments.get_mut(&id)?.excused_error_lines.insert(instance, lines.count);
+            return Some(());
+        }
+        let excused = excuse.zip(deployment.excused_error_lines.get(&instance));
+        let lines =
+            excused.map_or(lines, |(excuse, count)| lines.within(now.saturating_sub(excuse.until), *count));
         let factor = self.state.releases.get(&deployment.to)?.spec.rollback.error_rate_factor;
         if deployment.phase == Phase::Reverting || !lines.is_jump_from(previous.unwrap_or_default(), factor) {
             return None;

@@ -6,8 +6,8 @@ use crate::apply::{ApplyContext, ApplyResult, done, not_found, unchanged};
 use crate::command::Observation;
 use crate::databases::failover;
 use crate::model::{
-    Cause, DesiredState, Endpoint, EnvironmentId, EventKind, Evidence, Exit, Index, InstanceId, NodeId,
-    ObservedState, Phase, RELEASE_PROCESS, TrafficStats,
+    Cause, DesiredState, Endpoint, EnvironmentId, EventKind, Exit, Index, InstanceId, NodeId, ObservedState,
+    Phase, RELEASE_PROCESS, TrafficStats,
 };
 use crate::rollout::analysis::{self, Analysis};
 use crate::routing::acknowledged::withdrawn_everywhere;
@@ -282,15 +282,13 @@ impl ApplyContext<'_> {
     }
 
     fn record_traffic(&mut self, node: NodeId, id: EnvironmentId, report: &TrafficStats) -> bool {
-        let is_excused =
-            self.format.excuses_failovers() && failover::affects_requests(self.state, id, self.state.clock);
         let results = [
             self.record_deployment_traffic(node, id, report),
             self.record_probation_traffic(node, id, report),
         ];
         let is_changed = results.contains(&Some(true));
-        if is_changed && is_excused {
-            self.discard_evidence(id);
+        if is_changed && !self.format.postpones_verdicts() {
+            self.discard_excused_evidence(id);
         }
         is_changed
     }
@@ -301,7 +299,9 @@ impl ApplyContext<'_> {
         id: EnvironmentId,
         report: &TrafficStats,
     ) -> Option<bool> {
-        let deployment = self.state.active_deployment(id)?.id;
+        let deployment = self.state.active_deployment(id)?;
+        let is_evidence = !self.skips_evidence(id) || analysis::has_control_group(self.state, deployment);
+        let deployment = deployment.id;
         let deployment = self.state.deployments.get_mut(&deployment)?;
         let rules = &self.state.releases.get(&deployment.to)?.spec.rollback;
         let had_reports = deployment.traffic.has_reports();
@@ -310,9 +310,11 @@ impl ApplyContext<'_> {
             deployment.uncounted_nodes.insert(node);
         }
         let delta = deployment.traffic.report(node, report);
-        analysis::record(deployment, rules, &delta, self.state.clock);
-        if self.format.records_sample_times() {
-            deployment.evidence.record_last_sample_time();
+        if is_evidence {
+            analysis::record(deployment, rules, &delta, self.state.clock);
+            if self.format.records_sample_times() {
+                deployment.evidence.record_last_sample_time();
+            }
         }
         Some(!had_reports || delta != TrafficStats::default())
     }
@@ -324,25 +326,22 @@ impl ApplyContext<'_> {
         report: &TrafficStats,
     ) -> Option<bool> {
         let current = self.state.environments.get(&id).filter(|e| e.probation.is_some())?.current?;
+        let is_evidence = !self.skips_evidence(id);
         let release = self.state.releases.get(&current)?;
         let probation = self.state.environments.get_mut(&id)?.probation.as_mut()?;
         let delta = probation.traffic.report(node, report);
-        probation.evidence =
-            Analysis::of_probation(probation, release).evidence_with(&delta, self.state.clock);
-        if self.format.records_sample_times() {
-            probation.evidence.record_last_sample_time();
+        if is_evidence {
+            probation.evidence =
+                Analysis::of_probation(probation, release).evidence_with(&delta, self.state.clock);
+            if self.format.records_sample_times() {
+                probation.evidence.record_last_sample_time();
+            }
         }
         Some(delta != TrafficStats::default())
     }
 
-    /// Discards the request failures that were counted towards a rollback of an environment's release,
-    /// because a database failover may have caused them.
-    fn discard_evidence(&mut self, id: EnvironmentId) -> Option<()> {
-        if self.state.active_deployment(id).is_some_and(|d| !analysis::has_control_group(self.state, d)) {
-            self.state.active_deployment_mut(id)?.evidence = Evidence::tolerating_blips();
-        }
-        self.extend_probation(id)?;
-        self.state.environments.get_mut(&id)?.probation.as_mut()?.evidence = Evidence::tolerating_blips();
-        Some(())
+    /// Whether an environment's requests say nothing about its release now, because a linked database is failing.
+    fn skips_evidence(&self, id: EnvironmentId) -> bool {
+        self.format.postpones_verdicts() && failover::affects_requests(self.state, id, self.state.clock)
     }
 }

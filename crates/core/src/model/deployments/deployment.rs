@@ -175,7 +175,7 @@ pub struct Deployment {
     pub timings: Timings,
     /// The deployment fails at this time unless another instance becomes healthy first.
     pub deadline: Option<Millis>,
-    /// When the watch period ends.
+    /// When the watch period ends. An excuse postpones it.
     pub watch_until: Option<Millis>,
     /// Number of times one of the deployment's instances exited after becoming healthy.
     pub crashes: u32,
@@ -229,6 +229,9 @@ pub struct Deployment {
     /// baseline. Kept until the deployment ends.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub usual_error_lines: SmallMap<String, ErrorLines>,
+    /// How many error lines each new worker had logged by the end of an excuse. Kept until the deployment ends.
+    #[serde(default, skip_serializing_if = "crate::model::is_default")]
+    pub excused_error_lines: SmallMap<InstanceId, u64>,
     /// The first new worker that logged far more error lines than the baseline. If that finding is
     /// inconclusive, a later conclusive one replaces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -259,6 +262,13 @@ impl Deployment {
     #[must_use]
     pub fn is_irreversible(&self) -> bool {
         self.contracts_schema && self.command_instance.is_some()
+    }
+
+    /// Whether the verdict on the release can still change how the deployment ends.
+    pub(crate) fn awaits_verdict(&self) -> bool {
+        matches!(self.phase, Phase::Stepping | Phase::Watching)
+            && !self.is_promoted
+            && !self.is_irreversible()
     }
 
     /// Whether the deployment is in the phase in which its release command runs.
@@ -333,6 +343,7 @@ impl Deployment {
             final_reports: None,
             uncounted_nodes: BTreeSet::new(),
             usual_error_lines: SmallMap::default(),
+            excused_error_lines: SmallMap::default(),
             error_jump: None,
         }
     }

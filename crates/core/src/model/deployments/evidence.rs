@@ -8,6 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::excuse::Excuse;
 use crate::model::id::Millis;
 use crate::model::routing::traffic::is_zero;
 
@@ -215,6 +216,18 @@ impl Evidence {
 
     pub(crate) fn record_last_sample_time(&mut self) {
         self.last_sample_at = self.pending_samples.last().map(|last| last.started_at).or(self.last_sample_at);
+    }
+
+    /// Removes the failures that were counted before the cluster noticed the database's failure. A score that was
+    /// suspect before the excuse stays, and does not age during the `added_time`.
+    pub(crate) fn exclude(&mut self, excuse: Excuse, added_time: Millis) {
+        self.pending_samples.retain(|sample| sample.started_at < excuse.since);
+        for score in [&mut self.failing, &mut self.slow, &mut self.regressed] {
+            if score.suspect_since.is_some_and(|since| since >= excuse.since) {
+                *score = Score::default();
+            }
+        }
+        self.last_sample_at = self.last_sample_at.map(|at| at.saturating_add(added_time).min(excuse.until));
     }
 
     /// Whether the scores only reflect requests from before `time`.

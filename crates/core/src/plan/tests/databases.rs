@@ -1,6 +1,7 @@
 //! Managed databases, with the writes that Patroni would make.
 
 mod access;
+mod excuses;
 mod names;
 pub(super) mod removal;
 mod shared_image;
@@ -60,7 +61,7 @@ impl Cluster {
         cluster.advance(1_000);
         cluster.lead(1, 2);
         cluster.deploy_runnable('a', web_spec(3));
-        cluster.advance(121_000);
+        cluster.advance(141_000);
         cluster
     }
 

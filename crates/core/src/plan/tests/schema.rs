@@ -106,7 +106,7 @@ fn contracting_migration_runs_after_old_release_is_gone() {
     let old_instance = state.instances.get_mut(&old_id).unwrap();
     (old_instance.desired, old_instance.observed, old_instance.lost) =
         (DesiredState::Run, ObservedState::Ready, true);
-    let mut blocked_cluster = Cluster { state, now: cluster.now + 120_000, seq: cluster.seq };
+    let mut blocked_cluster = Cluster { state, now: cluster.now + 120_000, ..cluster };
     assert_eq!(blocked_cluster.plan(), [""; 0]);
     blocked_cluster.now += 600_000;
     assert!(blocked_cluster.plan().contains(&"fail".to_owned()));

@@ -183,8 +183,7 @@ fn rollback_to_warm_release_is_immediate() {
     assert_eq!(cluster.phase_of(SECOND_DEPLOY), Phase::Watching);
     assert_eq!(cluster.serving_ids(), [1, 2, 3, 4, 5, 6]);
     assert_eq!(cluster.traffic_shares(), [(1, 0), (2, 100)], "the warm instances get no traffic");
-    let mut healthy_cluster =
-        Cluster { state: cluster.state.clone(), now: cluster.now + 120_000, seq: cluster.seq };
+    let mut healthy_cluster = Cluster { state: cluster.state.clone(), now: cluster.now + 120_000, ..cluster };
     assert_eq!(healthy_cluster.plan(), [""; 0]);
     healthy_cluster.ack_routing_tables();
     assert_eq!(healthy_cluster.plan(), ["succeeded", "drain i3", "drain i2", "drain i1"]);

@@ -3,6 +3,7 @@
 use super::{processes, wait};
 use crate::databases::migrations;
 use crate::model::{ClusterState, Deployment, Environment, Millis, Phase, Timings, WaitSubject};
+use crate::plan::judge::Watch;
 use crate::plan::{Plan, builders, placement, rollback};
 use crate::rollout::promotion::can_keep;
 use crate::rollout::waiting::{activity, max_remaining_time};
@@ -100,9 +101,16 @@ pub(super) fn find(
                 cancel,
             );
         }
-        let expiry = (deployment.watch_until, "the release has passed");
+        let (blocker, expiry) = match Watch::of_deployment(state, deployment, now) {
+            Some(watch) if watch.is_postponed(deployment) => {
+                ("a linked database to recover", (None, "its watch period continues afterwards"))
+            }
+            Some(_) | None => {
+                ("the end of its watch period", (deployment.watch_until, "the release has passed"))
+            }
+        };
         let keep = can_keep(state, deployment).then_some(id);
-        Wait { keep, ..wait(subject, "the end of its watch period", expiry, cancel) }
+        Wait { keep, ..wait(subject, blocker, expiry, cancel) }
     } else if hold_end.is_some() {
         let step = deployment.shifting_process().map_or(0, |(_, progress)| progress.current_step) + 1;
         wait(

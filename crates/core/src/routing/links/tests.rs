@@ -39,6 +39,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         backoff_until: 0,
         failures: Vec::new(),
         probation: None,
+        excuse: None,
         failing_edges: Default::default(),
         volume_node: None,
         schema: None,

@@ -208,6 +208,22 @@ fn failover_of_a_linked_database_rolls_nothing_back() {
 }
 
 #[test]
+fn failover_at_any_time_of_the_watch_period_changes_no_verdict() {
+    for (behaviour, expected) in [(Behaviour::Good, 0), (Behaviour::Slow, 1)] {
+        for delay in [0, 12_000, 24_000, 30_000] {
+            let mut day = Day::with_containers(application(3), &["db"]);
+            let id = day.deploy_until(behaviour, Phase::Watching);
+            day.run_for(delay);
+            let view = temps_core::databases::find(day.state(), "db").unwrap();
+            day.cut_power(view.node(view.database.primary().unwrap()).unwrap().id, 60_000);
+            day.run_until(|day| day.phase(id).is_terminal());
+            assert_eq!(day.finish(), Ok(()), "{}", day.timeline());
+            assert_eq!(day.timeline().matches("Rolling back").count(), expected, "{}", day.timeline());
+        }
+    }
+}
+
+#[test]
 fn manual_rollback_stays_when_its_requests_fail() {
     let mut day = Day::with(application(2));
     day.deploy_until(Behaviour::Good, Phase::Succeeded);

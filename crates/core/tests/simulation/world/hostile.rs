@@ -296,9 +296,10 @@ fn random_action(rng: &mut StdRng) -> Action {
             report: vec![String::new()],
         },
         10 => Action::Rebalance { instance },
-        11 => match rng.random_range(0..3) {
+        11 => match rng.random_range(0..4) {
             0 => Action::ReportDegraded { node: NodeId(random_number(rng)) },
             1 => Action::ReportOverdue { node: NodeId(random_number(rng)) },
+            2 => Action::Excuse { environment: EnvironmentId(random_number(rng)) },
             _ => Action::ReportRecovered { environment: EnvironmentId(random_number(rng)) },
         },
         0 => match rng.random_range(0..4) {

@@ -37,7 +37,7 @@ fn after_replacement() -> (Cluster, DeploymentId, u64) {
 fn release_stays_if_its_instances_recover() {
     let (mut cluster, _, instance) = after_replacement();
     cluster.report_ready(instance);
-    cluster.advance(130_000);
+    cluster.advance(160_000);
     assert_eq!(cluster.phase(), Phase::Succeeded);
 }
 
