@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use temps_core::command::{ArchiveResult, Receipt};
+use temps_core::command::{ArchiveResult, Reply};
 use temps_core::model::{
     Artifact, DeploymentId, DesiredState, ErrorLines, Exit, InstanceId, SmokeTestResult,
 };
@@ -98,7 +98,7 @@ pub(crate) enum Event {
     QuorumChecked(Instant, bool),
     RuntimeProblem(Option<String>),
     FreeDisk(Option<crate::store::DiskSpace>),
-    Reported(Result<Receipt, LedgerError>),
+    Reported(Result<Reply, LedgerError>),
 }
 
 /// The agent's dependencies and in-memory state.
@@ -258,11 +258,11 @@ impl Reconciler {
         }
     }
 
-    fn on_report_result(&mut self, result: Result<Receipt, LedgerError>) {
+    fn on_report_result(&mut self, result: Result<Reply, LedgerError>) {
         let now = Instant::now();
         match result {
-            Ok(receipt) => {
-                self.ledger.tasks().record("the reporting of instances", receipt.result());
+            Ok(reply) => {
+                self.ledger.tasks().record("the reporting of instances", reply.result());
                 self.outbox.on_ack(now);
             }
             Err(error) => {

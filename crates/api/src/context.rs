@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use temps_core::command::{Command, Outcome, Receipt};
+use temps_core::command::{Command, Outcome, Reply};
 use temps_core::model::{ClusterState, Node};
 use temps_core::names;
 use temps_core::routing::table::EdgeReport;
@@ -200,14 +200,14 @@ impl ApiContext {
     }
 
     /// Proposes a command on behalf of the caller, using the caller's idempotency key.
-    pub(crate) async fn propose(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
-        let receipt = self.write(caller, command).await?;
-        receipt.result().map_err(|e| rejection_status(&e))?;
-        Ok(receipt)
+    pub(crate) async fn propose(&self, caller: &Caller, command: Command) -> ApiResult<Reply> {
+        let reply = self.write(caller, command).await?;
+        reply.result().map_err(|e| rejection_status(&e))?;
+        Ok(reply)
     }
 
-    /// Like [`ApiContext::propose`], but also returns the receipt of a rejected command.
-    pub(crate) async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
+    /// Like [`ApiContext::propose`], but also returns the reply of a rejected command.
+    pub(crate) async fn write(&self, caller: &Caller, command: Command) -> ApiResult<Reply> {
         temps_core::limits::check(&self.ledger.state(), &command).map_err(Status::invalid_argument)?;
         // This node may not have heard of a name that was created a moment ago.
         if names::check_request(&self.ledger.state(), &caller.name, &command).is_err() {
@@ -218,15 +218,15 @@ impl ApiContext {
     }
 
     /// Like [`ApiContext::write`], but leaves all checks to `apply`.
-    pub(crate) async fn write_unchecked(&self, caller: &Caller, command: Command) -> ApiResult<Receipt> {
+    pub(crate) async fn write_unchecked(&self, caller: &Caller, command: Command) -> ApiResult<Reply> {
         let proposal = Proposal { key: caller.ledger_idempotency_key(), actor: caller.actor(), command };
         self.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))
     }
 
     /// Proposes a command that does not create a resource. Returns `true` if the command changed nothing.
     pub(crate) async fn propose_change(&self, caller: &Caller, command: Command) -> ApiResult<bool> {
-        let receipt = self.propose(caller, command).await?;
-        Ok(matches!(receipt.outcome, Outcome::NoChange(_)))
+        let reply = self.propose(caller, command).await?;
+        Ok(matches!(reply.outcome, Outcome::NoChange(_)))
     }
 
     /// Generates a secret. If the caller has an idempotency key, the secret is derived from that key, so that

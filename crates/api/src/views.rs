@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use temps_core::command::{Outcome, Receipt, Resource};
+use temps_core::command::{Outcome, Reply, Resource};
 use temps_core::model::{
     Artifact, ArtifactKind, Cause, ClusterState, Commit, DEFAULT_ARCH, Deployment, DeploymentKind,
     DesiredState, Environment, Event, EventGroup, EventKind, Instance, Millis, Node, NodeId, NodeStatus,
@@ -409,9 +409,9 @@ pub(crate) fn count_u32<T>(items: impl Iterator<Item = T>) -> u32 {
     u32::try_from(items.count()).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn accepted_response(receipt: &Receipt) -> ApiResult<Accepted> {
-    let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
-    match receipt.result() {
+pub(crate) fn accepted_response(reply: &Reply) -> ApiResult<Accepted> {
+    let no_change = matches!(reply.outcome, Outcome::NoChange(_));
+    match reply.result() {
         Ok(Resource::Deployment(id)) => Ok(Accepted { deployment: id.0, no_change, ..Accepted::default() }),
         Ok(other) => Err(Status::internal(format!(
             "the idempotency key was already used for a different request ({other:?})"

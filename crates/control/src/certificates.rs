@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use temps_core::backoff;
-use temps_core::command::{AcmeUpdate, Command, Receipt};
+use temps_core::command::{AcmeUpdate, Command, Reply};
 use temps_core::model::{
     Acme, AcmeDns, Certificate, CertificateId, CertificateOrigin, ClusterState, Index, Millis, Redacted,
 };
@@ -352,8 +352,8 @@ impl OrderContext {
         token: String,
         key_authorization: String,
     ) -> Result<(), String> {
-        let receipt = self.propose(AcmeUpdate::Challenge { name, token, key_authorization }).await?;
-        let wait_future = self.wait_until_challenge_served(receipt.index);
+        let reply = self.propose(AcmeUpdate::Challenge { name, token, key_authorization }).await?;
+        let wait_future = self.wait_until_challenge_served(reply.index);
         let result = tokio::time::timeout(CHALLENGE_TIMEOUT, wait_future).await;
         result.map_err(|_| "timed out waiting for all edges to serve the challenge".to_owned())
     }
@@ -379,7 +379,7 @@ impl OrderContext {
         }
     }
 
-    async fn propose(&self, update: AcmeUpdate) -> Result<Receipt, String> {
+    async fn propose(&self, update: AcmeUpdate) -> Result<Reply, String> {
         duty::propose(&*self.ledger, Command::Certify(update)).await
     }
 }

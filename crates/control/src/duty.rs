@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use temps_core::command::{Command, Receipt};
+use temps_core::command::{Command, Reply};
 use temps_core::panics;
 use temps_ledger::{Ledger, Proposal};
 use tokio::time::sleep;
@@ -88,11 +88,11 @@ async fn run_loop<D: Duty>(mut duty: D) {
 ///
 /// # Errors
 /// Fails if the command is not committed, or is rejected.
-pub async fn propose(ledger: &dyn Ledger, command: Command) -> Result<Receipt, String> {
+pub async fn propose(ledger: &dyn Ledger, command: Command) -> Result<Reply, String> {
     let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-    let receipt = ledger.propose(proposal).await.map_err(|error| error.to_string())?;
-    receipt.result().map_err(|error| error.to_string())?;
-    Ok(receipt)
+    let reply = ledger.propose(proposal).await.map_err(|error| error.to_string())?;
+    reply.result().map_err(|error| error.to_string())?;
+    Ok(reply)
 }
 
 /// Runs slow work on a blocking thread, so that it never delays heartbeats or elections.

@@ -41,7 +41,7 @@ pub use lease::LivenessMonitor;
 pub use notify::{Notifier, QuorumAlarm, send_directly};
 pub use problems::ProblemReporter;
 pub use public_addresses::AddressMover;
-pub use repositories::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
+pub use repositories::{CommitResult, GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher};
 pub use scheduler::Scheduler;
 pub use task_failures::report_task_failures;
 pub use volumes::VolumeTimer;

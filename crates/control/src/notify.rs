@@ -157,8 +157,8 @@ impl Notifier {
     async fn propose(&self, change: NotifyCommand) -> Result<(), String> {
         let command = Command::Notify(change);
         let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
-        let receipt = self.ledger.propose(proposal).await.map_err(|error| error.to_string())?;
-        if let Err(error) = receipt.result() {
+        let reply = self.ledger.propose(proposal).await.map_err(|error| error.to_string())?;
+        if let Err(error) = reply.result() {
             debug!(%error, "notification update was rejected");
         }
         Ok(())

@@ -26,7 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::duty::Duty;
 use poller::Poller;
 
-pub use git::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
+pub use git::{CommitResult, GitClient, Origin, PendingCommit, RemoteRefs};
 
 /// Interval between polls of a repository, unless a poll is requested earlier.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);

@@ -27,7 +27,7 @@ pub async fn report_task_failures(ledger: Arc<dyn Ledger>) {
         }
         let Some(command) = next_report(&*ledger, &ledger.state()) else { continue };
         let proposal = Proposal { key: None, actor: format!("node {}", ledger.node()), command };
-        match ledger.propose(proposal).await.map(|receipt| receipt.result()) {
+        match ledger.propose(proposal).await.map(|reply| reply.result()) {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => {
                 warn!(%error, "the cluster rejected the list of failing tasks");

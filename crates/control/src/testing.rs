@@ -21,8 +21,8 @@ pub(crate) fn closed_port() -> TcpSocket {
 }
 
 pub(crate) async fn write(ledger: &MemoryLedger, command: Command) {
-    let receipt = ledger.propose(Proposal { key: None, actor: "test".to_owned(), command }).await.unwrap();
-    receipt.result().unwrap();
+    let reply = ledger.propose(Proposal { key: None, actor: "test".to_owned(), command }).await.unwrap();
+    reply.result().unwrap();
 }
 
 /// Returns the encryption key that all tests share.

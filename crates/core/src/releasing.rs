@@ -196,10 +196,10 @@ fn try_out(state: &ClusterState, actor: &str, version: u16, command: &Command) -
     let (mut state, actor, command) = (state.clone(), actor.to_owned(), command.clone());
     let entry = Entry { version, clock: state.clock, wall_time: 0, key: None, actor, command };
     let index = state.index.saturating_add(1);
-    let receipt = apply(&mut state, index, &entry);
+    let reply = apply(&mut state, index, &entry);
     let deployment =
-        if let Resource::Deployment(id) = receipt.result()? { state.deployments.get(&id) } else { None };
-    let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
+        if let Resource::Deployment(id) = reply.result()? { state.deployments.get(&id) } else { None };
+    let no_change = matches!(reply.outcome, Outcome::NoChange(_));
     let trial = deployment.and_then(|deployment| {
         let (release, target) = match (&entry.command, deployment.kind) {
             // A rollback that changes nothing returns the deployment of the current release, which may be a copy.

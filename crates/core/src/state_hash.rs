@@ -9,7 +9,7 @@ use digest_io::IoWrapper;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use crate::command::{Outcome, Receipt, Rejection};
+use crate::command::{Outcome, Rejection, Reply};
 use crate::model::{
     AuditEntry, AuditOutcome, Cause, ClusterState, Deployment, Event, EventKind, MachineEvent,
 };
@@ -37,8 +37,8 @@ impl ClusterState {
         for deployment in std::mem::take(&mut state.deployments).values() {
             encode(out, &strip_deployment_text(deployment.clone()));
         }
-        for (key, receipt) in &std::mem::take(&mut state.receipts) {
-            encode(out, &(key, strip_receipt_text(receipt.clone())));
+        for (key, reply) in &std::mem::take(&mut state.replies) {
+            encode(out, &(key, strip_reply_text(reply.clone())));
         }
         let older = std::mem::take(&mut state.audit.older);
         let newest = std::mem::take(&mut state.audit.entries);
@@ -197,8 +197,8 @@ fn strip_cause_text(cause: &mut Cause) {
     }
 }
 
-fn strip_receipt_text(mut receipt: Receipt) -> Receipt {
-    match &mut receipt.outcome {
+fn strip_reply_text(mut reply: Reply) -> Reply {
+    match &mut reply.outcome {
         Outcome::Rejected(
             Rejection::NotFound { subject: text }
             | Rejection::Invalid { reason: text }
@@ -207,5 +207,5 @@ fn strip_receipt_text(mut receipt: Receipt) -> Receipt {
         ) => text.clear(),
         Outcome::Rejected(Rejection::Stale { .. }) | Outcome::Done(_) | Outcome::NoChange(_) => {}
     }
-    receipt
+    reply
 }

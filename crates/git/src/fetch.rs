@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use temps_api::ApiContext;
-use temps_control::{GitClient, Origin, PendingCommit, RemoteRefs, Verdict};
+use temps_control::{CommitResult, GitClient, Origin, PendingCommit, RemoteRefs};
 use temps_core::model::{CommitOutcome, DeploymentId};
 use temps_project::git::ObjectFormat;
 
@@ -173,7 +173,7 @@ impl GitClient for GitFetcher {
         Ok(self.process(origin, default_branch, tags).await?.passed_over_tags)
     }
 
-    async fn deploy(&self, origin: &Origin, pending: &PendingCommit) -> Result<Verdict, String> {
+    async fn deploy(&self, origin: &Origin, pending: &PendingCommit) -> Result<CommitResult, String> {
         let started_at = Instant::now();
         self.backoff.lock().check(&origin.project, pending, started_at)?;
         let report = self.process(origin, pending, &[]).await;
@@ -181,7 +181,7 @@ impl GitClient for GitFetcher {
         let outcome =
             self.backoff.lock().record(&origin.project, pending, (started_at, Instant::now()), result)?;
         let HookReport { environment, is_skipped, warnings, .. } = report.unwrap_or_default();
-        Ok(Verdict { outcome, environment, is_skipped, warnings })
+        Ok(CommitResult { outcome, environment, is_skipped, warnings })
     }
 }
 

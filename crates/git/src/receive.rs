@@ -215,8 +215,8 @@ impl Session<'_> {
                 refs: part.iter().cloned().collect(),
                 sender: kind.map(|kind| (sender.clone(), kind)),
             });
-            let receipt = ledger.propose(Proposal { key: None, actor: sender.clone(), command }).await;
-            receipt
+            let reply = ledger.propose(Proposal { key: None, actor: sender.clone(), command }).await;
+            reply
                 .map_err(|error| error.to_string())?
                 .result()
                 .map(drop)

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use temps_core::command::{Command, Receipt};
+use temps_core::command::{Command, Reply};
 use temps_core::model::{ClusterState, Index, NodeId};
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ pub use task_results::TaskResults;
 /// A command submitted to the replicated log, with its author and an optional idempotency key.
 #[derive(Clone, Debug)]
 pub struct Proposal {
-    /// Idempotency key. Proposals with the same key take effect once and get the same receipt.
+    /// Idempotency key. Proposals with the same key take effect once and get the same reply.
     pub key: Option<String>,
     /// The author: a token name, `node n2`, or `planner`.
     pub actor: String,
@@ -67,12 +67,12 @@ pub trait Ledger: Send + Sync + 'static {
     /// Subscribes to term and leader changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// Submits a command to the leader and returns the receipt once this node has applied the command.
+    /// Submits a command to the leader and returns the reply once this node has applied the command.
     /// Retries across leader changes for up to 5 s, generating an idempotency key if the proposal has none.
     ///
     /// # Errors
     /// After a [`LedgerError`], the command may or may not have been written.
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError>;
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError>;
 
     /// Waits until this node's state reflects every write acknowledged anywhere before the call.
     ///

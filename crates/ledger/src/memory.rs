@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use temps_core::apply::apply;
-use temps_core::command::{Entry, LOG_FORMAT, Receipt};
+use temps_core::command::{Entry, LOG_FORMAT, Reply};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
 use tokio::sync::watch;
 
@@ -61,7 +61,7 @@ impl Ledger for MemoryLedger {
         self.leadership.subscribe()
     }
 
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         let entry = Entry {
             version: LOG_FORMAT,
             clock: self.now(),
@@ -70,14 +70,14 @@ impl Ledger for MemoryLedger {
             actor: proposal.actor,
             command: proposal.command,
         };
-        let (receipt, index) = {
+        let (reply, index) = {
             let mut state = self.state.lock();
             let state = Arc::make_mut(&mut state);
             let index = state.index + 1;
             (apply(state, index, &entry), index)
         };
         self.changes.send_replace(index);
-        Ok(receipt)
+        Ok(reply)
     }
 
     async fn barrier(&self) -> Result<Index, LedgerError> {

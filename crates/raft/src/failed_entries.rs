@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use temps_core::command::{Entry, Outcome, Receipt, Resource};
+use temps_core::command::{Entry, Outcome, Reply, Resource};
 use temps_core::model::{ClusterState, Index};
 use temps_core::{panics, text};
 use temps_identity::files::{self, FileMode};
@@ -39,7 +39,7 @@ pub type OnFailedEntry = Arc<dyn Fn(&FailedEntry, &ClusterState) + Send + Sync>;
 /// The function that applies log entries, and the callback for an entry that panics.
 #[derive(Clone)]
 pub struct Applier {
-    pub apply: fn(&mut ClusterState, Index, &Entry) -> Receipt,
+    pub apply: fn(&mut ClusterState, Index, &Entry) -> Reply,
     pub on_failure: OnFailedEntry,
 }
 
@@ -78,11 +78,11 @@ impl FailedEntries {
         self.record.lock().skipped.clone()
     }
 
-    pub(crate) fn apply(&self, state: &mut ClusterState, index: Index, entry: &Entry) -> io::Result<Receipt> {
+    pub(crate) fn apply(&self, state: &mut ClusterState, index: Index, entry: &Entry) -> io::Result<Reply> {
         if self.record.lock().skipped.contains(&index) {
             tracing::warn!(index, "skipping an entry of the log, as an operator has requested");
             state.index = index;
-            return Ok(Receipt { index, outcome: Outcome::NoChange(Resource::Nothing) });
+            return Ok(Reply { index, outcome: Outcome::NoChange(Resource::Nothing) });
         }
         let result = panics::catch(|| (self.applier.apply)(state, index, entry));
         // The entry that failed earlier has now been applied, for example after an upgrade. Forget the

@@ -11,7 +11,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot as RaftSnapshot};
 use parking_lot::Mutex;
-use temps_core::command::{Entry, LOG_FORMAT, Outcome, Receipt, Resource};
+use temps_core::command::{Entry, LOG_FORMAT, Outcome, Reply, Resource};
 use temps_core::model::{ClusterState, Index};
 use tokio::sync::watch;
 
@@ -130,7 +130,7 @@ impl StateMachine {
         })
     }
 
-    fn apply_entry(&self, index: Index, entry: &Entry) -> io::Result<Receipt> {
+    fn apply_entry(&self, index: Index, entry: &Entry) -> io::Result<Reply> {
         if entry.version > LOG_FORMAT {
             return Err(RecordError::newer_log_format(format!("log entry {index}"), entry.version).into());
         }
@@ -138,9 +138,9 @@ impl StateMachine {
     }
 
     /// Applies a Raft-internal entry, which only advances the index.
-    fn apply_noop(&self, index: Index) -> Receipt {
+    fn apply_noop(&self, index: Index) -> Reply {
         self.state.update(|state| state.index = index);
-        Receipt { index, outcome: Outcome::NoChange(Resource::Nothing) }
+        Reply { index, outcome: Outcome::NoChange(Resource::Nothing) }
     }
 }
 
@@ -159,7 +159,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let index = entry.log_id.index;
-            let receipt = match entry.payload {
+            let reply = match entry.payload {
                 EntryPayload::Blank => self.apply_noop(index),
                 EntryPayload::Normal(shared_entry) => self.apply_entry(index, &shared_entry.0)?,
                 EntryPayload::Membership(membership) => {
@@ -169,7 +169,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             };
             self.last_applied = Some(entry.log_id);
             if let Some(responder) = responder {
-                responder.send(receipt);
+                responder.send(reply);
             }
         }
         Ok(())

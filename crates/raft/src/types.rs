@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use temps_core::command::{Entry, Receipt};
+use temps_core::command::{Entry, Reply};
 
 openraft::declare_raft_types!(
     /// The openraft types used by this cluster.
     pub(crate) TypeConfig:
         D = SharedEntry,
-        R = Receipt,
+        R = Reply,
         NodeId = u64,
         Node = Member,
 );

@@ -76,7 +76,7 @@ fn read<T: DeserializeOwned>(reader: BufReader<&mut dyn Read>) -> Result<T, Deco
 
 #[cfg(test)]
 mod tests {
-    use temps_core::command::{Command, Outcome, Receipt, Resource};
+    use temps_core::command::{Command, Outcome, Reply, Resource};
     use temps_core::model::{ClusterState, DeploymentId, Spec};
 
     use super::{DecodeError, decode, decode_state, encode};
@@ -88,9 +88,8 @@ mod tests {
             ..Spec::default()
         };
         assert_eq!(decode::<Spec>(&encode(&spec)).unwrap(), spec);
-        let receipt =
-            Receipt { index: u64::MAX, outcome: Outcome::Done(Resource::Deployment(DeploymentId(42))) };
-        assert_eq!(decode::<Receipt>(&encode(&receipt)).unwrap(), receipt);
+        let reply = Reply { index: u64::MAX, outcome: Outcome::Done(Resource::Deployment(DeploymentId(42))) };
+        assert_eq!(decode::<Reply>(&encode(&reply)).unwrap(), reply);
         let command = Command::CreateProject { name: "shop".to_owned() };
         assert_eq!(decode::<Command>(&encode(&command)).unwrap(), command);
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use parking_lot::Mutex;
-use temps_core::command::{Command, Observation, Outcome, Receipt};
+use temps_core::command::{Command, Observation, Outcome, Reply};
 use temps_core::model::{
     Artifact, ClusterState, DeploymentId, Endpoint, Exit, Index, InstanceId, Millis, NodeId, RuntimeKind,
 };
@@ -246,12 +246,12 @@ impl Ledger for FakeLedger {
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         self.barrier().await?;
         if let Command::Report { observations, .. } = proposal.command {
             self.observations.lock().extend(observations);
         }
-        Ok(Receipt { index: 1, outcome: Outcome::Done(temps_core::command::Resource::Nothing) })
+        Ok(Reply { index: 1, outcome: Outcome::Done(temps_core::command::Resource::Nothing) })
     }
     async fn barrier(&self) -> Result<Index, LedgerError> {
         if self.has_quorum.load(Ordering::SeqCst) {

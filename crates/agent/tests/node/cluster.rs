@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures_util::stream;
 use temps_agent::store::{ByteStream, Fetch, Store};
 use temps_agent::{Agent, AgentOptions, LocalView};
-use temps_core::command::{Command, NewNode, Receipt, Resource};
+use temps_core::command::{Command, NewNode, Reply, Resource};
 use temps_core::model::{
     Artifact, ClusterState, Deployment, DeploymentId, Index, Instance, Millis, NodeId, RuntimeKind, Source,
     Spec,
@@ -62,7 +62,7 @@ impl Ledger for TestLedger {
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         self.check_quorum()?;
         self.inner.propose(proposal).await
     }
@@ -210,8 +210,8 @@ impl Cluster {
 
     pub(crate) async fn propose(&self, command: Command) -> Resource {
         let proposal = Proposal { key: None, actor: "test".to_owned(), command };
-        let receipt = self.ledger.inner.propose(proposal).await.expect("committed");
-        receipt.result().expect("accepted")
+        let reply = self.ledger.inner.propose(proposal).await.expect("committed");
+        reply.result().expect("accepted")
     }
 
     /// Stores a bundle that contains `content` on this node, and deploys the bundle.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use temps_core::audit;
-use temps_core::command::{Access, Command, Receipt};
+use temps_core::command::{Access, Command, Reply};
 use temps_core::model::{ClusterState, Millis, User};
 use temps_identity::token::{CodeSecret, SessionSecret, TokenError};
 use temps_ledger::{Proposal, wall_clock};
@@ -155,7 +155,7 @@ pub(crate) async fn redeem_code(
     let user_name = user_name.ok_or_else(|| Status::invalid_argument("choose a name for the admin"))?;
     check_password(&user_name, password)?;
     let password_hash = context.sign_in_limiter.hash(password).await?;
-    let receipt = propose_access_change(
+    let reply = propose_access_change(
         context,
         &user_name,
         client_ip,
@@ -163,7 +163,7 @@ pub(crate) async fn redeem_code(
     )
     .await?;
     let state = context.ledger.state();
-    let user = state.people.find_by_name(&user_name).filter(|user| user.password_index == receipt.index);
+    let user = state.people.find_by_name(&user_name).filter(|user| user.password_index == reply.index);
     let user = user.ok_or_else(|| Status::aborted("the password was changed by a concurrent request"))?;
     context.sign_in_limiter.record_success(None, client_ip);
     if state.people.requires_second_factor {
@@ -245,10 +245,10 @@ pub(super) async fn propose_access_change(
     name: &str,
     client_ip: Option<IpAddr>,
     access: Access,
-) -> ApiResult<Receipt> {
+) -> ApiResult<Reply> {
     let actor = audit::format_actor(name, client_ip.map(|client_ip| client_ip.to_string()).as_deref());
     let proposal = Proposal { key: None, actor, command: Command::Access(access) };
-    let receipt = context.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
-    receipt.result().map_err(|e| rejection_status(&e))?;
-    Ok(receipt)
+    let reply = context.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
+    reply.result().map_err(|e| rejection_status(&e))?;
+    Ok(reply)
 }

@@ -1,7 +1,7 @@
 //! Changes of stored settings. A request names only what it changes: an empty field keeps its value, and the
 //! request's `unset` list clears one.
 
-use temps_core::command::{Command, Outcome, Receipt, Rejection};
+use temps_core::command::{Command, Outcome, Rejection, Reply};
 use temps_core::model::{ClusterState, Redacted};
 use temps_identity::seal::Seal;
 use tonic::Status;
@@ -59,13 +59,13 @@ pub(crate) async fn propose(
     for _ in 0..MAX_ATTEMPTS {
         let state = context.read_fresh().await?;
         // A repeated request gets its first result, even if it would now be refused.
-        if let Some(receipt) = caller.ledger_idempotency_key().and_then(|key| state.receipts.get(&key)) {
-            return is_unchanged(receipt);
+        if let Some(reply) = caller.ledger_idempotency_key().and_then(|key| state.replies.get(&key)) {
+            return is_unchanged(reply);
         }
         let command = merge(&state)?.based_on_record(&state);
-        let receipt = context.write(caller, command).await?;
-        if !matches!(receipt.outcome, Outcome::Rejected(Rejection::Stale { .. })) {
-            return is_unchanged(&receipt);
+        let reply = context.write(caller, command).await?;
+        if !matches!(reply.outcome, Outcome::Rejected(Rejection::Stale { .. })) {
+            return is_unchanged(&reply);
         }
     }
     Err(Status::already_exists(
@@ -73,9 +73,9 @@ pub(crate) async fn propose(
     ))
 }
 
-fn is_unchanged(receipt: &Receipt) -> ApiResult<bool> {
-    receipt.result().map_err(|rejection| rejection_status(&rejection))?;
-    Ok(matches!(receipt.outcome, Outcome::NoChange(_)))
+fn is_unchanged(reply: &Reply) -> ApiResult<bool> {
+    reply.result().map_err(|rejection| rejection_status(&rejection))?;
+    Ok(matches!(reply.outcome, Outcome::NoChange(_)))
 }
 
 /// Encrypts a secret. Returns the `stored` ciphertext if it has the same content, so that giving a secret

@@ -111,8 +111,8 @@ impl ApiContext {
         // if a refused join is retried under another node name.
         let proposal =
             Proposal { key: None, actor: "join token".to_owned(), command: Command::AddNode(new_node) };
-        let receipt = self.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
-        match receipt.result() {
+        let reply = self.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
+        match reply.result() {
             Ok(Resource::Node(node)) => Ok(node),
             Ok(_) => Err(Status::internal("adding the node returned an unexpected resource type")),
             Err(rejection) => Err(rejection_status(&rejection)),

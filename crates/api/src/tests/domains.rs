@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 use temps_core::command::{Action, Command, Resource};
-use temps_core::model::{Grant, Phase, ProcessSpec, ReleaseVerdict, Role, Source, Spec};
+use temps_core::model::{Grant, Phase, ProcessSpec, Role, Source, Spec, Verdict};
 use temps_identity::token::ApiToken;
 use temps_ledger::{Ledger, Proposal};
 use temps_wire::client::Api;
@@ -52,12 +52,12 @@ impl Fixture {
             basis: None,
         };
         let proposal = Proposal { key: None, actor: actor.to_owned(), command };
-        let receipt = self.cluster.log.propose(proposal).await.unwrap();
-        let Resource::Deployment(deployment) = receipt.result().unwrap() else { panic!("no deployment") };
+        let reply = self.cluster.log.propose(proposal).await.unwrap();
+        let Resource::Deployment(deployment) = reply.result().unwrap() else { panic!("no deployment") };
         let release = self.cluster.log.state().deployments[&deployment].to;
         for action in [
             Action::Begin { deployment },
-            Action::Judge { release, verdict: ReleaseVerdict::Good, cause: None },
+            Action::Judge { release, verdict: Verdict::Good, cause: None },
             Action::End { deployment, phase: Phase::Succeeded },
         ] {
             self.cluster.apply_plan(vec![action]).await;

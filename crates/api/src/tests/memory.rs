@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt, unfold};
 use parking_lot::Mutex;
-use temps_core::command::Receipt;
+use temps_core::command::Reply;
 use temps_core::history::{NodeSeries, Point, Resolution, Span, sum_by_minute};
 use temps_core::model::{
     ClusterState, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, Traffic,
@@ -96,7 +96,7 @@ impl Ledger for NodeLedger {
         self.leadership.subscribe()
     }
 
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         self.check_quorum()?;
         self.log.propose(proposal).await
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::Value;
-use temps_core::command::{Command, NewChannel, NewNode, Receipt};
+use temps_core::command::{Command, NewChannel, NewNode, Reply};
 use temps_core::model::{
     Channel, ChannelSecret, ClusterState, Index, MailSecurity, Millis, NodeId, Receiver,
 };
@@ -49,7 +49,7 @@ impl Ledger for NodeLedger {
         self.1.leadership()
     }
 
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         self.1.propose(proposal).await
     }
 
@@ -84,11 +84,11 @@ impl TestCluster {
         cluster
     }
 
-    async fn write(&self, command: Command) -> Receipt {
+    async fn write(&self, command: Command) -> Reply {
         let proposal = Proposal { key: None, actor: "ann".to_owned(), command };
-        let receipt = self.ledger.propose(proposal).await.unwrap();
-        receipt.result().unwrap();
-        receipt
+        let reply = self.ledger.propose(proposal).await.unwrap();
+        reply.result().unwrap();
+        reply
     }
 
     async fn add_channel(&self, name: &str, receiver: Receiver, secret: ChannelSecret) {

@@ -79,7 +79,7 @@ pub struct PendingCommit {
 
 /// What became of a [`PendingCommit`].
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct CommitResult {
     pub outcome: CommitOutcome,
     /// The commit's environment, if it got as far as having one.
     pub environment: Option<String>,
@@ -113,5 +113,5 @@ pub trait GitClient: Send + Sync + 'static {
     ///
     /// # Errors
     /// A human-readable reason for a failure that should be retried.
-    async fn deploy(&self, origin: &Origin, commit: &PendingCommit) -> Result<Verdict, String>;
+    async fn deploy(&self, origin: &Origin, commit: &PendingCommit) -> Result<CommitResult, String>;
 }

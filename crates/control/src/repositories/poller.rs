@@ -12,7 +12,7 @@ use temps_ledger::Ledger;
 use tracing::{info, warn};
 
 use super::comments::SentComment;
-use super::git::{GitClient, Origin, PendingCommit, Verdict};
+use super::git::{CommitResult, GitClient, Origin, PendingCommit};
 use super::listing::Listing;
 use crate::forge::{ForgeClient, RefusedCommit};
 use crate::resolve::{self, SystemResolver};
@@ -156,10 +156,10 @@ impl Poller {
             let unsupported = listing.unsupported.get(&candidate.reference).copied();
             let result = match unsupported.or(passed_over.get(&candidate.reference).map(String::as_str)) {
                 Some(reason) => Ok(CommitOutcome::NotDeployed { reason: reason.to_owned() }),
-                None => self.deploy(forge, &candidate).await.map(|verdict| {
-                    self.queue_refusal(&candidate, &verdict);
-                    self.replace_warnings(&verdict);
-                    verdict.outcome
+                None => self.deploy(forge, &candidate).await.map(|result| {
+                    self.queue_refusal(&candidate, &result);
+                    self.replace_warnings(&result);
+                    result.outcome
                 }),
             };
             let PendingCommit { reference, commit, .. } = candidate;
@@ -214,7 +214,7 @@ impl Poller {
         result.map_err(about_first)
     }
 
-    async fn deploy(&self, forge: &ForgeClient, commit: &PendingCommit) -> Result<Verdict, String> {
+    async fn deploy(&self, forge: &ForgeClient, commit: &PendingCommit) -> Result<CommitResult, String> {
         self.git.deploy(&self.origin(forge).await?, commit).await
     }
 }

@@ -4,7 +4,7 @@ use temps_core::model::{CommitOutcome, EnvironmentStatus, Repository};
 use temps_core::previews::environment_name;
 use temps_core::pushed_refs::pull_number;
 
-use super::git::{PendingCommit, Verdict};
+use super::git::{CommitResult, PendingCommit};
 use super::poller::Poller;
 use crate::forge::{ForgeClient, RefusedCommit};
 
@@ -12,9 +12,9 @@ const MAX_STATUSES_PER_POLL: usize = 5;
 
 impl Poller {
     /// Queues a status if the commit was refused, and somebody expects it to be deployed.
-    pub(super) fn queue_refusal(&mut self, pending: &PendingCommit, verdict: &Verdict) {
+    pub(super) fn queue_refusal(&mut self, pending: &PendingCommit, result: &CommitResult) {
         self.refusals.remove(&pending.reference);
-        if !matches!(verdict.outcome, CommitOutcome::NotDeployed { .. }) {
+        if !matches!(result.outcome, CommitOutcome::NotDeployed { .. }) {
             if self.refusals.is_empty() {
                 self.set_problem(Repository::STATUS_PROBLEM, None);
             }
@@ -22,13 +22,13 @@ impl Poller {
         }
         let pull_request = pull_number(&pending.reference);
         let preview = pull_request.map(|number| environment_name("", Some(number)));
-        let environment = preview.or_else(|| verdict.environment.clone());
+        let environment = preview.or_else(|| result.environment.clone());
         let is_default_branch = pending.default_branch.as_ref() == Some(&pending.reference);
         // A failed status can block a merge, and the commit is not to blame for a stopped environment.
         let state = self.ledger.state();
         let target = environment.as_deref().and_then(|name| state.environment(&self.project, name));
         let is_stopped = target.is_some_and(|target| target.status == EnvironmentStatus::Stopped);
-        if verdict.is_skipped || is_stopped || environment.is_none() && !is_default_branch {
+        if result.is_skipped || is_stopped || environment.is_none() && !is_default_branch {
             return;
         }
         let refusal = RefusedCommit {

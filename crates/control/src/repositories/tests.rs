@@ -15,7 +15,7 @@ use temps_ledger::{Ledger, MemoryLedger, Proposal};
 use tokio_util::sync::CancellationToken;
 
 use super::poller::Poller;
-use super::{GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher, Verdict};
+use super::{CommitResult, GitClient, Origin, PendingCommit, RemoteRefs, RepositoryWatcher};
 use crate::Duty;
 use crate::forge::tests::{bitbucket_pull, connect, deploy, github_pull, respond, token};
 use crate::mock::MockHttpServer;
@@ -58,17 +58,17 @@ impl GitClient for FakeGit {
         Ok(tags.iter().skip(1).map(|tag| (tag.clone(), "another is newer".to_owned())).collect())
     }
 
-    async fn deploy(&self, _: &Origin, commit: &PendingCommit) -> Result<Verdict, String> {
+    async fn deploy(&self, _: &Origin, commit: &PendingCommit) -> Result<CommitResult, String> {
         let (environment, is_skipped) = (Some("production".to_owned()), commit.commit == "skipped");
         if is_skipped || commit.commit == "invalid" {
             let outcome = CommitOutcome::NotDeployed { reason: "a secret is missing".to_owned() };
-            return Ok(Verdict { outcome, environment, is_skipped, warnings: Vec::new() });
+            return Ok(CommitResult { outcome, environment, is_skipped, warnings: Vec::new() });
         }
         if commit.commit == "broken" || commit.commit == "delayed" && !commit.is_requested {
             return Err("the disk is full".to_owned());
         }
         self.deployed.lock().push(format!("{} {}", commit.reference, commit.commit));
-        Ok(Verdict {
+        Ok(CommitResult {
             outcome: CommitOutcome::Deployed { deployment: None },
             environment,
             is_skipped,
@@ -195,8 +195,8 @@ async fn explains_that_a_bitbucket_fork_gets_no_preview() {
     assert!(line.ends_with("/1/comments") && body.contains("push it to a branch"), "{line} {body}");
     let (project, commit) = ("shop".to_owned(), "6dcb09b".to_owned());
     let command = Command::Repositories(RepositoryCommand::Approve { project, pull_request: 1, commit });
-    let receipt = fixture.ledger.propose(Proposal { key: None, actor: "ann".to_owned(), command }).await;
-    assert!(receipt.unwrap().result().unwrap_err().to_string().contains("push it to a branch"));
+    let reply = fixture.ledger.propose(Proposal { key: None, actor: "ann".to_owned(), command }).await;
+    assert!(reply.unwrap().result().unwrap_err().to_string().contains("push it to a branch"));
 }
 
 #[tokio::test]

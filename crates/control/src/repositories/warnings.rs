@@ -3,17 +3,17 @@
 use temps_core::model::CommitOutcome;
 use temps_core::text::frozen::{warned_environment, warning_subject};
 
-use super::git::Verdict;
+use super::git::CommitResult;
 use super::poller::Poller;
 
 impl Poller {
-    pub(super) fn replace_warnings(&mut self, verdict: &Verdict) {
+    pub(super) fn replace_warnings(&mut self, result: &CommitResult) {
         let (CommitOutcome::Deployed { deployment: Some(id) }, state) =
-            (&verdict.outcome, self.ledger.state())
+            (&result.outcome, self.ledger.state())
         else {
             return;
         };
-        // Take the environment's name from the deployment, not from `verdict.environment`. That field holds
+        // Take the environment's name from the deployment, not from `result.environment`. That field holds
         // the requested name, and a preview may have been created under a different one.
         let Some(environment) =
             state.deployments.get(id).and_then(|d| state.environments.get(&d.environment))
@@ -21,7 +21,7 @@ impl Poller {
             return;
         };
         self.problems.retain(|subject, _| warned_environment(subject) != Some(environment.name.as_str()));
-        for (number, warning) in (1..).zip(&verdict.warnings) {
+        for (number, warning) in (1..).zip(&result.warnings) {
             self.set_problem(&warning_subject(number, &environment.name), Some(warning));
         }
     }

@@ -16,7 +16,7 @@ mod validate;
 mod volumes;
 
 use crate::audit::parse_actor;
-use crate::command::{Command, Entry, LOG_FORMAT, Outcome, PendingPlan, Receipt, Rejection, Resource};
+use crate::command::{Command, Entry, LOG_FORMAT, Outcome, PendingPlan, Rejection, Reply, Resource};
 use crate::model::{ClusterState, DeploymentId, EnvironmentId, Event, EventId, EventKind, Index, Millis};
 use crate::version::{self, LogFormat};
 
@@ -34,23 +34,23 @@ pub const MAX_IDEMPOTENCY_KEYS: usize = 4_096;
 type ApplyResult = Result<Outcome, Rejection>;
 
 /// Applies one log entry at the given index.
-pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
+pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Reply {
     state.index = index;
     if entry.version > LOG_FORMAT {
         let reason = format!(
             "log format {} is newer than this node supports (up to format {LOG_FORMAT})",
             entry.version
         );
-        return Receipt { index, outcome: Outcome::Rejected(Rejection::Invalid { reason }) };
+        return Reply { index, outcome: Outcome::Rejected(Rejection::Invalid { reason }) };
     }
     state.clock = state.clock.max(entry.clock);
-    if let Some(receipt) = entry.key.as_ref().and_then(|key| state.receipts.get(key)) {
-        return receipt.clone();
+    if let Some(reply) = entry.key.as_ref().and_then(|key| state.replies.get(key)) {
+        return reply.clone();
     }
     // This result is neither cached nor audited, because the request is proposed again with the same key.
     if entry.command.has_stale_basis(state) {
         let stale = Rejection::Stale { planned: 0, current: state.revision };
-        return Receipt { index, outcome: Outcome::Rejected(stale) };
+        return Reply { index, outcome: Outcome::Rejected(stale) };
     }
     let draft = access::audit::draft_entry(state, entry);
     let actor = parse_actor(&entry.actor).0;
@@ -80,13 +80,13 @@ pub fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
     if let Some(draft) = draft {
         access::audit::record(state, index, entry, draft, &outcome);
     }
-    let receipt = Receipt { index, outcome };
+    let reply = Reply { index, outcome };
     if let Some(key) = &entry.key {
-        state.receipts.insert(key.clone(), receipt.clone());
-        state.receipt_order.insert(index, key.clone());
+        state.replies.insert(key.clone(), reply.clone());
+        state.reply_order.insert(index, key.clone());
     }
     prune::prune(state);
-    receipt
+    reply
 }
 
 /// Context for applying one log entry.

@@ -19,9 +19,9 @@ pub(super) const RETAINED_DEPLOYMENTS: usize = 50;
 const RETAINED_ORPHANS: usize = 1_000;
 
 pub(super) fn prune(state: &mut ClusterState) {
-    while state.receipt_order.len() > MAX_IDEMPOTENCY_KEYS {
-        if let Some(key) = state.receipt_order.pop_first() {
-            state.receipts.remove(&key);
+    while state.reply_order.len() > MAX_IDEMPOTENCY_KEYS {
+        if let Some(key) = state.reply_order.pop_first() {
+            state.replies.remove(&key);
         }
     }
     let finished_count = state.deployments.len() - state.deployments.count(DeploymentGroup::Open);

@@ -2,11 +2,11 @@ use std::collections::BTreeMap;
 
 use super::{MAX_IDEMPOTENCY_KEYS, apply};
 use crate::command::{
-    Action, Command, Entry, LOG_FORMAT, NewNode, Observation, Outcome, Receipt, Rejection, Resource,
+    Action, Command, Entry, LOG_FORMAT, NewNode, Observation, Outcome, Rejection, Reply, Resource,
 };
 use crate::model::{
     Artifact, ClusterState, DeploymentId, Exit, InstanceId, Maintenance, NodeId, ObservedState, Phase,
-    ProcessSpec, Redacted, ReleaseVerdict, Source, Spec, Variables,
+    ProcessSpec, Redacted, Source, Spec, Variables, Verdict,
 };
 use crate::nodes::assignment::{Assignment, AssignmentUpdater, assignment};
 use crate::routing::table_builder::TableBuilder;
@@ -58,7 +58,7 @@ impl Cluster {
         cluster
     }
 
-    fn write_with_key(&mut self, key: Option<&str>, command: Command) -> Receipt {
+    fn write_with_key(&mut self, key: Option<&str>, command: Command) -> Reply {
         let entry = Entry {
             version: LOG_FORMAT,
             clock: self.clock,
@@ -68,13 +68,13 @@ impl Cluster {
             command,
         };
         let index = self.state.index + 1;
-        let receipt = apply(&mut self.state, index, &entry);
+        let reply = apply(&mut self.state, index, &entry);
         self.assignment_updater.update(&mut self.assignment, &self.state);
         assert_eq!(self.assignment, assignment(&self.state, NodeId(1)), "after {:?}", entry.command);
-        receipt
+        reply
     }
 
-    fn write(&mut self, command: Command) -> Receipt {
+    fn write(&mut self, command: Command) -> Reply {
         self.write_with_key(None, command)
     }
 
@@ -86,7 +86,7 @@ impl Cluster {
         self.write(command).result().unwrap_err().to_string()
     }
 
-    fn observe(&mut self, seq: u64, observation: Observation) -> Receipt {
+    fn observe(&mut self, seq: u64, observation: Observation) -> Reply {
         self.write(Command::Report { node: NodeId(1), boot: 1, seq, observations: vec![observation] })
     }
 
@@ -99,7 +99,7 @@ impl Cluster {
         let Resource::Deployment(deployment) = self.write_ok(command) else { panic!("no deployment") };
         self.apply_action(Action::Begin { deployment });
         let release = self.state.deployments[&deployment].to;
-        self.apply_action(Action::Judge { release, verdict: ReleaseVerdict::Good, cause: None });
+        self.apply_action(Action::Judge { release, verdict: Verdict::Good, cause: None });
         self.apply_action(Action::End { deployment, phase: Phase::Succeeded });
         deployment
     }
@@ -148,24 +148,24 @@ fn rollback(to: Option<u64>) -> Command {
 }
 
 #[test]
-fn repeated_idempotency_key_returns_first_receipt() {
+fn repeated_idempotency_key_returns_first_reply() {
     let mut cluster = Cluster::new();
-    let first_receipt = cluster.write_with_key(Some("k1"), deploy('a', spec()));
-    let second_receipt = cluster.write_with_key(Some("k1"), deploy('b', spec()));
-    assert_eq!(first_receipt, second_receipt);
+    let first_reply = cluster.write_with_key(Some("k1"), deploy('a', spec()));
+    let second_reply = cluster.write_with_key(Some("k1"), deploy('b', spec()));
+    assert_eq!(first_reply, second_reply);
     assert_eq!(cluster.state.deployments.len(), 1);
     for n in 0..=MAX_IDEMPOTENCY_KEYS {
         cluster.write_with_key(Some(&format!("x{n}")), Command::CreateProject { name: "shop".to_owned() });
     }
-    assert_eq!(cluster.state.receipts.len(), MAX_IDEMPOTENCY_KEYS, "the receipt cache is bounded");
+    assert_eq!(cluster.state.replies.len(), MAX_IDEMPOTENCY_KEYS, "the reply cache is bounded");
 }
 
 #[test]
 fn identical_deploy_is_a_no_op() {
     let mut cluster = Cluster::new();
     let first = cluster.succeed(deploy('a', spec()));
-    let receipt = cluster.write(deploy('a', spec()));
-    assert_eq!(receipt.outcome, Outcome::NoChange(Resource::Deployment(first)));
+    let reply = cluster.write(deploy('a', spec()));
+    assert_eq!(reply.outcome, Outcome::NoChange(Resource::Deployment(first)));
     let variables = Variables::from([("COLOUR".to_owned(), Redacted("blue".to_owned()))]);
     let (project, environment) = ("shop".to_owned(), "production".to_owned());
     cluster.write_ok(Command::SetVariables { project, environment, set: variables, remove: vec![] });
@@ -275,8 +275,8 @@ fn rejects_plan_based_on_stale_revision() {
     let mut cluster = Cluster::new();
     let revision = cluster.state.revision;
     let Resource::Deployment(deployment) = cluster.write_ok(deploy('a', spec())) else { panic!() };
-    let receipt = cluster.write(Command::Plan { revision, actions: vec![Action::Begin { deployment }] });
-    assert!(matches!(receipt.result(), Err(Rejection::Stale { .. })));
+    let reply = cluster.write(Command::Plan { revision, actions: vec![Action::Begin { deployment }] });
+    assert!(matches!(reply.result(), Err(Rejection::Stale { .. })));
     assert_eq!(cluster.state.deployments[&deployment].phase, Phase::Queued);
 }
 
@@ -486,7 +486,7 @@ fn clock_is_monotonic_and_newer_log_formats_are_rejected() {
         actor: String::new(),
         command: Command::CreateProject { name: "x".to_owned() },
     };
-    let receipt = apply(&mut cluster.state, 99, &entry);
-    assert!(matches!(receipt.outcome, Outcome::Rejected(Rejection::Invalid { .. })));
+    let reply = apply(&mut cluster.state, 99, &entry);
+    assert!(matches!(reply.outcome, Outcome::Rejected(Rejection::Invalid { .. })));
     assert!(cluster.state.project("x").is_none());
 }

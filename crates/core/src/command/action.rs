@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::DatabaseStep;
 use crate::model::{
     Cause, DeploymentId, EnvironmentId, InstanceId, NodeId, Phase, ProjectId, Reason, ReleaseId,
-    ReleaseVerdict, TargetChange, WaitRecord, WaitSubject,
+    TargetChange, Verdict, WaitRecord, WaitSubject,
 };
 
 /// One decision of the planner.
@@ -74,7 +74,7 @@ pub enum Action {
         phase: Phase,
     },
     /// Records a verdict. `Good` ends the release's probation.
-    Judge { release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause> },
+    Judge { release: ReleaseId, verdict: Verdict, cause: Option<Cause> },
     /// Makes `to` the current release, on probation, because `from` has failed.
     Retarget { from: ReleaseId, to: ReleaseId, change: TargetChange, cause: Cause },
     /// Stores the record of what `subject` is [waiting for](crate::waits), or deletes the record if `record`

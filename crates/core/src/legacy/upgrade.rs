@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::ApplyContext;
-use crate::model::{BackupTarget, DeploymentGroup, MILLION, Millis, Phase, ReleaseVerdict, TargetChange};
+use crate::model::{BackupTarget, DeploymentGroup, MILLION, Millis, Phase, TargetChange, Verdict};
 use crate::routing::address;
 use crate::routing::domains::DomainOwners;
 use crate::version::LogFormat;
@@ -61,22 +61,19 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Gives the releases in a state from before log format 21 a [`ReleaseVerdict`]. Releases that went live
+    /// Gives the releases in a state from before log format 21 a [`Verdict`]. Releases that went live
     /// are marked as good. For a rollback in progress, records the verdict and the rollback target that
     /// format 21 would have recorded.
     fn adopt_verdicts(&mut self) {
         let ids: BTreeSet<_> =
             self.state.deployments.values().filter(|d| d.took_effect()).map(|d| d.to).collect();
-        self.state.releases.update_where(|r| ids.contains(&r.id), |r| r.verdict = ReleaseVerdict::Good);
+        self.state.releases.update_where(|r| ids.contains(&r.id), |r| r.verdict = Verdict::Good);
         let unfinished: Vec<_> = self.state.deployments.in_group(DeploymentGroup::Open).cloned().collect();
         for deployment in unfinished.iter().filter(|d| d.phase == Phase::Reverting && !d.progress.is_empty())
         {
             let Some((from, cause)) = deployment.from.zip(deployment.cause.as_deref()) else { continue };
-            let rejection = deployment.cancelled_by.as_ref().map(|_| ReleaseVerdict::Rejected);
-            self.set_verdict(
-                deployment.to,
-                rejection.unwrap_or(ReleaseVerdict::Failing { severity: MILLION }),
-            );
+            let rejection = deployment.cancelled_by.as_ref().map(|_| Verdict::Rejected);
+            self.set_verdict(deployment.to, rejection.unwrap_or(Verdict::Failing { severity: MILLION }));
             self.retarget(deployment.to, from, TargetChange::Rollback, cause);
         }
         for rollback in unfinished.iter().filter(|d| d.is_rollback() && !d.is_being_undone()) {

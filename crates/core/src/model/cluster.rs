@@ -10,7 +10,7 @@ use super::id::{EnvironmentId, Index, Millis, NodeId, ProjectId, ReleaseId, Toke
 use super::records::{MAX_GROUPS, Record, Records};
 use super::redacted::Redacted;
 use super::shared_map::SharedMap;
-use crate::command::Receipt;
+use crate::command::Reply;
 use crate::model::access::audit::AuditLog;
 use crate::model::access::users::{Grant, TokenCreator, Users};
 use crate::model::backups::backup::BackupDestination;
@@ -20,7 +20,7 @@ use crate::model::databases::store::DatabaseStore;
 use crate::model::deployments::artifact::{Artifact, Source};
 use crate::model::deployments::deployment::Deployment;
 use crate::model::deployments::instance::Instance;
-use crate::model::deployments::verdict::{Probation, ProcessFailures, ReleaseVerdict};
+use crate::model::deployments::verdict::{Probation, ProcessFailures, Verdict};
 use crate::model::monitoring::event::Event;
 use crate::model::monitoring::notify::Notifications;
 use crate::model::monitoring::problem::{FailingTask, ProblemRecord};
@@ -201,7 +201,7 @@ pub struct Release {
     /// Creation time, on the cluster clock.
     pub created_at: Millis,
     #[serde(default, skip_serializing_if = "super::is_default")]
-    pub verdict: ReleaseVerdict,
+    pub verdict: Verdict,
     /// The original release, if this release is a copy. An automatic rollback makes such a copy to combine
     /// the old release with [what it keeps](crate::rollout::kept).
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -384,12 +384,12 @@ pub struct ClusterState {
     pub era: Era,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_recovery: Option<Arc<RecoveryRecord>>,
-    /// Receipts of the most recent requests by idempotency key. The number of retained keys is bounded.
+    /// Replies of the most recent requests by idempotency key. The number of retained keys is bounded.
     #[serde(rename = "answered")]
-    pub receipts: SharedMap<String, Receipt>,
+    pub replies: SharedMap<String, Reply>,
     /// Idempotency keys by log index, oldest first.
     #[serde(rename = "answered_order")]
-    pub receipt_order: SharedMap<Index, String>,
+    pub reply_order: SharedMap<Index, String>,
     /// Cache derived from the other fields.
     #[serde(skip)]
     pub derived: DerivedState,

@@ -54,14 +54,14 @@ pub use deployments::deployment::{Deployment, DeploymentGroup, DeploymentKind, P
 pub use deployments::deployment_traffic::{DeploymentTraffic, REPORT_TIMEOUT, ReportRequest};
 pub use deployments::evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
 pub use deployments::excuse::{Excuse, MAX_EXCUSE_TIME};
-pub use deployments::finding::{Finding, Verdict, format_percent};
+pub use deployments::finding::{Conclusion, Finding, format_percent};
 pub use deployments::incidents::Incidents;
 pub use deployments::instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
 pub use deployments::origin::Origin;
 pub use deployments::reason::{Decision, InstanceDecisions, Reason};
 pub use deployments::smoke_test::{SmokeTest, SmokeTestResult, SmokeTestRun};
 pub use deployments::timings::{StageDurations, Timings};
-pub use deployments::verdict::{Probation, ProcessFailures, ReleaseVerdict, TargetChange};
+pub use deployments::verdict::{Probation, ProcessFailures, TargetChange, Verdict};
 pub use deployments::worker_errors::{ERROR_LINE_WINDOW, ErrorJump, ErrorLines};
 pub use id::{
     CertificateId, ChannelId, CopyId, DAY, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId,

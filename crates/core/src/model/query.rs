@@ -6,7 +6,7 @@ use super::cluster::name_hash;
 use super::{
     Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, Environment, EnvironmentGroup,
     EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessFailures, ProcessSpec,
-    Project, ProjectId, Release, ReleaseId, ReleaseVerdict, RotatedSecrets, RuntimeKind, Spec,
+    Project, ProjectId, Release, ReleaseId, RotatedSecrets, RuntimeKind, Spec, Verdict,
 };
 use crate::version::LogFormat;
 use crate::workload::Workload;
@@ -231,7 +231,7 @@ impl ClusterState {
     }
 
     #[must_use]
-    pub fn verdict(&self, release: ReleaseId) -> ReleaseVerdict {
+    pub fn verdict(&self, release: ReleaseId) -> Verdict {
         self.releases.get(&release).map(|release| release.verdict).unwrap_or_default()
     }
 
@@ -290,7 +290,7 @@ impl ClusterState {
     #[must_use]
     pub fn is_rollback_target(&self, environment: &Environment, deployment: &Deployment) -> bool {
         let is_alternative = deployment.phase.is_terminal()
-            && self.verdict(deployment.to) != ReleaseVerdict::CannotStart
+            && self.verdict(deployment.to) != Verdict::CannotStart
             && environment.current.is_some_and(|current| self.verdict(current).is_bad())
             && environment.probation.as_ref().is_some_and(|p| p.alternatives.contains(&deployment.to));
         (deployment.took_effect() || is_alternative)

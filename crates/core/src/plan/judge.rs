@@ -7,7 +7,7 @@ use super::waits::requests;
 use crate::databases::failover;
 use crate::model::{
     Cause, ClusterState, Deployment, Environment, Finding, Instance, MAX_EXCUSE_TIME, Millis, Phase,
-    Probation, Progress, Release, ReleaseVerdict,
+    Probation, Progress, Release, Verdict,
 };
 use crate::rollout::analysis::{Analysis, has_control_group};
 use crate::rollout::visitors;
@@ -86,7 +86,7 @@ impl<'a> Watch<'a> {
         let failure = match self.record {
             Record::Deployment(deployment) if deployment.is_promoted => return Judgement::Pass,
             Record::Probation(_) if self.is_excused => return Judgement::Wait,
-            Record::Probation(_) if self.release.verdict == ReleaseVerdict::Rejected => {
+            Record::Probation(_) if self.release.verdict == Verdict::Rejected => {
                 Some(Cause::Cancelled { actor: "an operator".to_owned() })
             }
             Record::Deployment(_) | Record::Probation(_) => self.failure(),
@@ -215,13 +215,13 @@ impl<'a> Watch<'a> {
         let has_ended = now >= probation.until && !is_doubtful
             || now >= probation.until.saturating_add(MAX_DOUBT_TIME) && !release.verdict.is_bad();
         let is_due = match release.verdict {
-            ReleaseVerdict::Good => has_proof || has_ended,
-            ReleaseVerdict::Unproven => has_ended,
-            ReleaseVerdict::Failing { .. } => {
+            Verdict::Good => has_proof || has_ended,
+            Verdict::Unproven => has_ended,
+            Verdict::Failing { .. } => {
                 (has_proof || has_ended) && requests::failing_edges(state, environment).next().is_none()
             }
-            ReleaseVerdict::CannotStart => true,
-            ReleaseVerdict::Rejected => false,
+            Verdict::CannotStart => true,
+            Verdict::Rejected => false,
         };
         is_due && self.is_complete()
     }

@@ -9,8 +9,8 @@ use super::target::{self, record_verdict};
 use crate::backoff;
 use crate::command::Action;
 use crate::model::{
-    Cause, ClusterState, Environment, MILLION, Millis, Phase, Probation, Release, ReleaseId, ReleaseVerdict,
-    TargetChange, WaitSubject,
+    Cause, ClusterState, Environment, MILLION, Millis, Phase, Probation, Release, ReleaseId, TargetChange,
+    Verdict, WaitSubject,
 };
 
 /// Delay before a release that has failed is tried again.
@@ -35,9 +35,9 @@ pub(super) fn plan_probation(
     let cause = match Watch::new(state, environment, release, Record::Probation(probation), now).judge() {
         Judgement::Wait => return Vec::new(),
         Judgement::Pass if release.verdict.is_bad() => {
-            return vec![record_verdict(release.id, ReleaseVerdict::Unproven, None)];
+            return vec![record_verdict(release.id, Verdict::Unproven, None)];
         }
-        Judgement::Pass => return vec![record_verdict(release.id, ReleaseVerdict::Good, None)],
+        Judgement::Pass => return vec![record_verdict(release.id, Verdict::Good, None)],
         Judgement::Fail(cause) => cause,
     };
     let verdict = target::verdict_for(state, release, &cause).unwrap_or(release.verdict);
@@ -61,10 +61,10 @@ pub(super) fn plan_probation(
 }
 
 /// Whether two failures are of the same kind, and their severities differ only by measurement noise.
-fn is_alike(a: (&Cause, ReleaseVerdict), b: (&Cause, ReleaseVerdict)) -> bool {
-    use ReleaseVerdict::Failing;
+fn is_alike(a: (&Cause, Verdict), b: (&Cause, Verdict)) -> bool {
+    use Verdict::Failing;
     let finding =
-        |cause: &Cause| if let Cause::Traffic { finding } = cause { Some(finding.verdict) } else { None };
+        |cause: &Cause| if let Cause::Traffic { finding } = cause { Some(finding.conclusion) } else { None };
     let is_same_kind = discriminant(a.0) == discriminant(b.0) && finding(a.0) == finding(b.0);
     match (a.1, b.1) {
         (Failing { severity: a }, Failing { severity: b }) => is_same_kind && a.abs_diff(b) <= MILLION / 10,
@@ -103,11 +103,11 @@ pub(super) fn next_retry(
     // If an operator has rejected the current release, switch away only after a persistent failure. A
     // rejected release is never restarted, so the switch cannot be undone.
     let has_been_down = |cause: Cause| {
-        target::verdict_for(state, release, &cause).is_some_and(ReleaseVerdict::is_down)
+        target::verdict_for(state, release, &cause).is_some_and(Verdict::is_down)
             && has_lasted(state, release, &cause, now)
     };
     if !release.verdict.is_down()
-        || release.verdict == ReleaseVerdict::Rejected
+        || release.verdict == Verdict::Rejected
             && !Watch::new(state, environment, release, Record::Probation(probation), now)
                 .failure()
                 .is_some_and(has_been_down)
@@ -117,7 +117,7 @@ pub(super) fn next_retry(
         return None;
     }
     let mut alternatives = target::alternatives(state, environment, release);
-    alternatives.retain(|r| r.verdict != ReleaseVerdict::Rejected);
+    alternatives.retain(|r| r.verdict != Verdict::Rejected);
     let next = alternatives.first()?;
     let repeats = probation.retries.saturating_add(1).saturating_sub(u32::try_from(alternatives.len()).ok()?);
     let pause = backoff::delay(RETRY_PAUSE, Millis::MAX, repeats);

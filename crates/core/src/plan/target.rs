@@ -6,8 +6,8 @@ use std::cmp::Reverse;
 use super::placement::candidate_nodes;
 use crate::command::Action;
 use crate::model::{
-    Cause, ClusterState, Deployment, DeploymentKind, Environment, Exit, Instance, MILLION, Millis, Phase,
-    Release, ReleaseId, ReleaseVerdict, Schema, TargetChange, Verdict,
+    Cause, ClusterState, Conclusion, Deployment, DeploymentKind, Environment, Exit, Instance, MILLION,
+    Millis, Phase, Release, ReleaseId, Schema, TargetChange, Verdict,
 };
 use crate::rollout::analysis::Analysis;
 use crate::rollout::{kept, schema, smoke_test};
@@ -51,7 +51,7 @@ pub(super) fn leave_deployment(
     actions
 }
 
-pub(super) fn record_verdict(release: ReleaseId, verdict: ReleaseVerdict, cause: Option<Cause>) -> Action {
+pub(super) fn record_verdict(release: ReleaseId, verdict: Verdict, cause: Option<Cause>) -> Action {
     Action::Judge { release, verdict, cause }
 }
 
@@ -61,7 +61,7 @@ fn target_after(
     state: &ClusterState,
     environment: &Environment,
     deployment: &Deployment,
-    (failed, verdict): (&Release, ReleaseVerdict),
+    (failed, verdict): (&Release, Verdict),
 ) -> Option<ReleaseId> {
     if deployment.no_rollback && deployment.phase == Phase::Watching {
         return Some(failed.id);
@@ -75,7 +75,7 @@ fn target_after(
     // The last proven release is used only if this rollback fails too, because it may be much older and lack
     // rotated secrets.
     let has_served_well = |r: &Release| {
-        r.verdict == ReleaseVerdict::Unproven
+        r.verdict == Verdict::Unproven
             && Analysis::of_deployment(deployment, &r.spec.rollback).has_sound_baseline()
     };
     if previous.is_some_and(|r| still_runs(r) || has_served_well(r)) {
@@ -85,7 +85,7 @@ fn target_after(
     // older releases fail too.
     let better = better_target(state, verdict, &alternatives, false).map(|(id, _)| id);
     if better.is_none() && is_replacing && !state.has_served(failed) {
-        let is_rejected = previous.is_some_and(|r| r.verdict == ReleaseVerdict::Rejected);
+        let is_rejected = previous.is_some_and(|r| r.verdict == Verdict::Rejected);
         return if is_rejected { Some(failed.id) } else { deployment.from };
     }
     better.or(Some(failed.id)).filter(|_| deployment.from.is_some() || !is_replacing)
@@ -96,28 +96,28 @@ fn target_after(
 /// may also have failed about as badly.
 pub(super) fn better_target(
     state: &ClusterState,
-    verdict: ReleaseVerdict,
+    verdict: Verdict,
     alternatives: &[&Release],
     may_return: bool,
 ) -> Option<(ReleaseId, TargetChange)> {
-    let cannot_start = verdict == ReleaseVerdict::CannotStart;
+    let cannot_start = verdict == Verdict::CannotStart;
     let is_better = |other: &&&Release| match (other.verdict, verdict) {
-        (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => true,
+        (Verdict::Good | Verdict::Unproven, _) => true,
         // Treat severities within 25% of each other as a tie, because they were measured at different times.
-        (ReleaseVerdict::Failing { severity: theirs }, ReleaseVerdict::Failing { severity }) => {
+        (Verdict::Failing { severity: theirs }, Verdict::Failing { severity }) => {
             may_return && severity >= theirs - theirs / 4 || severity / 3 > theirs
         }
-        (ReleaseVerdict::Failing { .. }, _) => cannot_start,
-        (ReleaseVerdict::CannotStart, _) => {
+        (Verdict::Failing { .. }, _) => cannot_start,
+        (Verdict::CannotStart, _) => {
             cannot_start && (may_return || routed_instances(state, other).any(Instance::is_serving))
         }
         // A rejected release is never started again. It qualifies only if it still runs and its replacement cannot
         // start.
-        (ReleaseVerdict::Rejected, _) => cannot_start && routed_instances(state, other).next().is_some(),
+        (Verdict::Rejected, _) => cannot_start && routed_instances(state, other).next().is_some(),
     };
     // Rank a release last if it could not start and has no instance left that receives requests.
     let is_useless =
-        |r: &Release| r.verdict == ReleaseVerdict::CannotStart && routed_instances(state, r).next().is_none();
+        |r: &Release| r.verdict == Verdict::CannotStart && routed_instances(state, r).next().is_none();
     let best =
         alternatives.iter().filter(is_better).min_by_key(|r| (is_useless(r), r.verdict, Reverse(r.id)))?;
     Some((best.id, if best.verdict.is_bad() { TargetChange::Return } else { TargetChange::Rollback }))
@@ -235,10 +235,10 @@ fn essential_instances<'a>(
 }
 
 /// Returns the verdict that a failure implies, or `None` if it shows nothing about the release.
-pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause) -> Option<ReleaseVerdict> {
-    let failing = |severity| ReleaseVerdict::Failing { severity };
+pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause) -> Option<Verdict> {
+    let failing = |severity| Verdict::Failing { severity };
     Some(match cause {
-        Cause::Traffic { finding } if finding.verdict == Verdict::Slow => failing(MINOR),
+        Cause::Traffic { finding } if finding.conclusion == Conclusion::Slow => failing(MINOR),
         Cause::Traffic { finding } => failing(finding.new.rate().min(MILLION)),
         Cause::HomePage { .. } => failing(MILLION),
         Cause::WorkerErrors { .. } => failing(MINOR),
@@ -251,7 +251,7 @@ pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause
         Cause::Exited { .. } | Cause::Unhealthy { .. } | Cause::Deadline { .. } => {
             match routed_instances(state, release).map(Instance::is_serving).max() {
                 Some(is_serving) => failing(if is_serving { MINOR } else { MILLION }),
-                None => ReleaseVerdict::CannotStart,
+                None => Verdict::CannotStart,
             }
         }
         Cause::Build { .. }

@@ -6,9 +6,7 @@ use super::target::{MINOR, record_verdict};
 use super::{Plan, prepare, receipt};
 use crate::command::Action;
 use crate::databases::failover;
-use crate::model::{
-    Cause, ClusterState, Deployment, Environment, Millis, Phase, ReleaseVerdict, TargetChange,
-};
+use crate::model::{Cause, ClusterState, Deployment, Environment, Millis, Phase, TargetChange, Verdict};
 
 /// Keeps the excuse of an environment with a deployment or a probation up to date.
 pub(super) fn plan_excuse(state: &ClusterState, environment: &Environment, now: Millis, plan: &mut Plan) {
@@ -45,8 +43,8 @@ pub(super) fn plan_end(
         return false;
     }
     let has_passed = watch.judge() == Judgement::Pass;
-    if has_passed && state.verdict(deployment.to) == ReleaseVerdict::Unproven {
-        plan.actions.push(record_verdict(deployment.to, ReleaseVerdict::Good, None));
+    if has_passed && state.verdict(deployment.to) == Verdict::Unproven {
+        plan.actions.push(record_verdict(deployment.to, Verdict::Good, None));
     }
     if !deployment.contracts_schema {
         plan.actions.extend(end(state, deployment, &watch, now));
@@ -81,8 +79,7 @@ pub(super) fn end(
     }
     let previous = deployment.from.filter(|previous| *previous != id && !state.verdict(*previous).is_bad());
     let shared_rate = watch.analysis.shared_failure_rate(now);
-    let blame =
-        |(release, severity), cause| record_verdict(release, ReleaseVerdict::Failing { severity }, cause);
+    let blame = |(release, severity), cause| record_verdict(release, Verdict::Failing { severity }, cause);
     let shared_blame = previous.zip(shared_rate).map(|failure| blame(failure, None));
     [stay, blame((id, MINOR), Some(cause))].into_iter().chain(shared_blame).collect()
 }

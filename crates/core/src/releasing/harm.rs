@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Deploy, Intent, Request, newest_release};
 use crate::container_data::{self, is_disposable, is_within};
-use crate::model::{ClusterState, Environment, Origin, Release, ReleaseVerdict, Source, UnsavedData};
+use crate::model::{ClusterState, Environment, Origin, Release, Source, UnsavedData, Verdict};
 use crate::nodes::outage;
 use crate::rollout::values;
 use crate::text::versions::is_lower_version;
@@ -113,7 +113,7 @@ impl Change<'_> {
 
     /// Whether the application is failing, so that nothing may delay its replacement.
     fn is_repair(&self) -> bool {
-        matches!(self.from.verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart)
+        matches!(self.from.verdict, Verdict::Failing { .. } | Verdict::CannotStart)
             || outage::process_in_outage(self.state, self.environment)
                 .is_some_and(|process| self.from.is_essential(process))
     }

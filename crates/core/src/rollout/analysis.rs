@@ -15,9 +15,9 @@
 //! to `error_rate_floor`.
 
 use crate::model::{
-    AllowedRates, Cause, ClusterState, Deployment, DeploymentTraffic, EnvironmentId, Evidence, Excused,
-    Finding, LATENCY_BUCKETS, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release, ReleaseCounts,
-    ReleaseId, RollbackRules, Score, TrafficStats, Verdict, latency_bucket,
+    AllowedRates, Cause, ClusterState, Conclusion, Deployment, DeploymentTraffic, EnvironmentId, Evidence,
+    Excused, Finding, LATENCY_BUCKETS, MILLION, Millis, Phase, Probation, Ratio, RatioPair, Release,
+    ReleaseCounts, ReleaseId, RollbackRules, Score, TrafficStats, latency_bucket,
 };
 
 /// Pseudo-counts (a statistical prior) that are added to the previous release's counts.
@@ -169,7 +169,7 @@ impl<'a> Analysis<'a> {
     pub(crate) fn breach(&self, now: Millis, latency_counts_at: Option<Millis>) -> Option<Cause> {
         let is_warm = |at: Millis| !self.evidence.is_older_than(at.saturating_sub(self.rules.watch / 2));
         let finding = self.finding(now, latency_counts_at.is_some_and(|at| now >= at && is_warm(at)));
-        matches!(finding.verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
+        matches!(finding.conclusion, Conclusion::Failing | Conclusion::Slow | Conclusion::NotFound)
             .then_some(Cause::Traffic { finding })
     }
 
@@ -247,7 +247,7 @@ impl<'a> Analysis<'a> {
         let counts = self.traffic.release_counts(self.release);
         let errors = counts.errors.saturating_sub(counts.excused.errors);
         let whole = Finding {
-            verdict: Verdict::WithinLimit,
+            conclusion: Conclusion::WithinLimit,
             new: self.failures(&counts),
             window: None,
             old: self.failures(&self.baseline),
@@ -258,30 +258,31 @@ impl<'a> Analysis<'a> {
             unanswered: if self.expects_prompt_responses() { counts.unanswered_or_stalled() } else { 0 },
             p95: [counts.latency.quantile(950), self.baseline.latency.quantile(950)],
         };
-        let breach = |verdict, score: &Score, limit| {
+        let breach = |conclusion, score: &Score, limit| {
             let window = Some(now.saturating_sub(score.since));
             score.is_breach(limit).then_some(Finding {
-                verdict,
+                conclusion,
                 new: score.observed.new,
                 window,
                 limit,
                 ..whole
             })
         };
-        let slowness = breach(Verdict::Slow, &evidence.slow, self.max_slow_rate()).map(|finding| Finding {
-            old: self.slow_responses(&self.baseline),
-            slow_threshold: self.slow_bucket().map(bucket_upper_bound),
-            ..finding
-        });
+        let slowness =
+            breach(Conclusion::Slow, &evidence.slow, self.max_slow_rate()).map(|finding| Finding {
+                old: self.slow_responses(&self.baseline),
+                slow_threshold: self.slow_bucket().map(bucket_upper_bound),
+                ..finding
+            });
         if whole.new.total < rules.min_requests {
-            return Finding { verdict: Verdict::TooFewRequests, ..whole };
+            return Finding { conclusion: Conclusion::TooFewRequests, ..whole };
         }
-        let verdict =
-            if whole.new.rate() > whole.limit { Verdict::Inconclusive } else { Verdict::WithinLimit };
-        breach(Verdict::Failing, &evidence.failing, whole.limit)
+        let conclusion =
+            if whole.new.rate() > whole.limit { Conclusion::Inconclusive } else { Conclusion::WithinLimit };
+        breach(Conclusion::Failing, &evidence.failing, whole.limit)
             .or(slowness.filter(|_| judges_latency))
-            .or_else(|| breach(Verdict::NotFound, &evidence.regressed, rules.not_found_limit))
-            .unwrap_or(Finding { verdict, ..whole })
+            .or_else(|| breach(Conclusion::NotFound, &evidence.regressed, rules.not_found_limit))
+            .unwrap_or(Finding { conclusion, ..whole })
     }
 }
 

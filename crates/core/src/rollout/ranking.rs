@@ -1,7 +1,7 @@
 //! Ranks the releases that run in an environment. Requests are routed to the best-ranked release first, and
 //! the instances of the worst-ranked release are removed first.
 
-use crate::model::{ClusterState, Deployment, Environment, Phase, ReleaseId, ReleaseVerdict};
+use crate::model::{ClusterState, Deployment, Environment, Phase, ReleaseId, Verdict};
 
 /// The multiple of its normal load that an instance can handle for a few seconds while other instances are
 /// replaced.
@@ -16,7 +16,7 @@ pub(crate) enum Rank {
     /// The current release, while a manual rollback is replacing it.
     Replaced,
     /// A release that has failed or was cancelled.
-    Leftover(ReleaseVerdict),
+    Leftover(Verdict),
 }
 
 pub(crate) fn rank(state: &ClusterState, environment: &Environment, release: ReleaseId) -> Rank {

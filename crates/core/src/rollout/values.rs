@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::databases::routing::{find_unlinked, linked};
 use crate::model::{
-    ClusterState, Deployment, Environment, Phase, Redacted, Release, ReleaseId, ReleaseVerdict,
-    RotatedSecrets, Variables,
+    ClusterState, Deployment, Environment, Phase, Redacted, Release, ReleaseId, RotatedSecrets, Variables,
+    Verdict,
 };
 use crate::previews::config_layers;
 
@@ -98,10 +98,10 @@ fn has_succeeded(
     let verdict = state.verdict(d.to);
     let was_left = Some(d.to) == failed
         || Some(d.to) != environment.current
-            && matches!(verdict, ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart);
+            && matches!(verdict, Verdict::Failing { .. } | Verdict::CannotStart);
     // A deployment whose watch period was cut short counts only if its release has not been rolled back since.
     d.phase == Phase::Succeeded && d.ended_at >= d.watch_until
-        || !was_left && (d.phase == Phase::Succeeded || d.took_effect() && verdict == ReleaseVerdict::Good)
+        || !was_left && (d.phase == Phase::Succeeded || d.took_effect() && verdict == Verdict::Good)
 }
 
 /// Returns the secrets of `to` that a later deployment has changed, if `counts` accepts that deployment.
@@ -142,7 +142,7 @@ pub(super) fn links_to_keep(
     // that one is still linked, and the newer release was rejected or has never served.
     let is_cut_off = || find_unlinked(state, environment, &to.variables).is_some();
     let has_moved = |r: &&Release| {
-        r.verdict != ReleaseVerdict::Rejected && (r.copy_of.is_some() || state.has_served(r)) || is_cut_off()
+        r.verdict != Verdict::Rejected && (r.copy_of.is_some() || state.has_served(r)) || is_cut_off()
     };
     let newer =
         environment.alternatives().chain(environment.current).chain([failed.id]).filter(|id| *id > to.id);

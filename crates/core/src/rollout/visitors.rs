@@ -4,7 +4,7 @@
 //! because the user needs different advice for them.
 
 use super::analysis::{MAX_PASSING_RATE, failure_limit};
-use crate::model::{Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic, Verdict};
+use crate::model::{Conclusion, Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic};
 
 /// Number of failures above the limit that are needed to rule out chance. This margin is used instead of
 /// `min_requests`, which a site with little traffic may never reach.
@@ -23,7 +23,7 @@ pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Mill
         let allowed = new.total.saturating_mul(limit).div_ceil(MILLION);
         let resets = traffic.reset.saturating_add(traffic.cut);
         (new.count >= allowed.saturating_add(MIN_EXCESS)).then_some(Finding {
-            verdict: Verdict::Failing,
+            conclusion: Conclusion::Failing,
             new,
             window,
             old: before,

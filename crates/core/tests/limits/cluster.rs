@@ -88,8 +88,8 @@ impl Cluster {
         let (index, clock) = (self.state.index + 1, self.now);
         let (key, actor) = (Some(index.to_string()), "admin".to_owned());
         let entry = Entry { version: self.format, clock, wall_time: clock, key, actor, command };
-        let receipt = self.measure("apply", |state| apply(state, index, &entry));
-        receipt.result().map(drop).map_err(|rejection| rejection.to_string())
+        let reply = self.measure("apply", |state| apply(state, index, &entry));
+        reply.result().map(drop).map_err(|rejection| rejection.to_string())
     }
 
     /// Plans and reports for some rounds, or until nothing is left to do.

@@ -171,7 +171,7 @@ proptest! {
                 let mut cluster = running.clone();
                 let command = schema.generate(name, Size { entries: MAX_NAMES, text_bytes }, &mut rng);
                 let message = cluster.write(command).err().unwrap_or_default();
-                assert!(message.len() < 5_000, "the receipt of {name} has {} bytes", message.len());
+                assert!(message.len() < 5_000, "the reply of {name} has {} bytes", message.len());
                 cluster.run(3);
             }
         }

@@ -110,8 +110,8 @@ fn waiting_or_paused_deployment_does_not_block_drain() {
             next_spec.deploy.strategy = Strategy::Canary;
             next_spec.deploy.canary = vec![CanaryStep { weight: 5, hold: 60 * 60_000 }];
         }
-        let receipt = world.deploy(next_spec, Behaviour::Good);
-        let Ok(Resource::Deployment(deployment)) = receipt.result() else { panic!("{receipt:?}") };
+        let reply = world.deploy(next_spec, Behaviour::Good);
+        let Ok(Resource::Deployment(deployment)) = reply.result() else { panic!("{reply:?}") };
         world.tick();
         if paused {
             world.write(Command::Pause { deployment, basis: None }).result().unwrap();

@@ -126,8 +126,8 @@ fn run_with_faults(seed: u64) -> World {
     let instances = world.rng.random_range(1..4);
     let mut good_spec = spec(instances, 1, 0);
     good_spec.release = world.rng.random_bool(0.5).then(migration);
-    let receipt = world.deploy(good_spec, Behaviour::Good);
-    assert!(matches!(receipt.result(), Ok(Resource::Deployment(_))), "{receipt:?}");
+    let reply = world.deploy(good_spec, Behaviour::Good);
+    assert!(matches!(reply.result(), Ok(Resource::Deployment(_))), "{reply:?}");
     world.settle(30 * 60_000);
     world.check_final_state();
     assert_no_false_rollbacks(&world);
@@ -396,8 +396,8 @@ fn newest_of_three_deployments_wins() {
     world.deploy(spec(3, 1, 0), Behaviour::Good);
     world.tick();
     world.deploy(spec(3, 1, 0), Behaviour::Good);
-    let receipt = world.deploy(spec(2, 1, 0), Behaviour::Good);
-    let Ok(Resource::Deployment(newest)) = receipt.result() else { panic!("{receipt:?}") };
+    let reply = world.deploy(spec(2, 1, 0), Behaviour::Good);
+    let Ok(Resource::Deployment(newest)) = reply.result() else { panic!("{reply:?}") };
     world.settle(10 * 60_000);
     let phases: Vec<_> = world.state.deployments.values().map(|d| d.phase).collect();
     assert_eq!(phases, [Phase::Succeeded, Phase::Superseded, Phase::Succeeded]);

@@ -1,6 +1,6 @@
 //! Sends a second request after each step of a deployment. The later request must win.
 
-use temps_core::command::{Command, Receipt, Resource};
+use temps_core::command::{Command, Reply, Resource};
 use temps_core::model::{DeploymentId, Phase};
 
 use crate::world::{Behaviour, VirtualNode, World, spec};
@@ -80,8 +80,8 @@ fn at_every_offset(race: impl Fn(&mut World, DeploymentId)) {
     }
 }
 
-fn accepted(receipt: &Receipt) -> DeploymentId {
-    let Ok(Resource::Deployment(id)) = receipt.result() else { panic!("{receipt:?}") };
+fn accepted(reply: &Reply) -> DeploymentId {
+    let Ok(Resource::Deployment(id)) = reply.result() else { panic!("{reply:?}") };
     id
 }
 

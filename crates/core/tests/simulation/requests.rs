@@ -218,7 +218,7 @@ fn request_with_recognised_data_is_refused_unless_it_saves_or_names_it() {
             .is_empty()
     );
     // The same request repairs an application that is failing.
-    let verdict = temps_core::model::ReleaseVerdict::Failing { severity: 900_000 };
+    let verdict = temps_core::model::Verdict::Failing { severity: 900_000 };
     world.state.releases.get_mut(&instance.release).unwrap().verdict = verdict;
     assert!(world.harms_of(with(|_| {})).is_empty());
 }

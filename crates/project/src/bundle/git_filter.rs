@@ -69,7 +69,7 @@ impl GitFilter {
         Ok(match kind {
             PathKind::Other if is_tracked => Inclusion::Include,
             PathKind::Directory
-                if is_tracked || self.parents.verdict(&path.to_string_lossy(), kind).is_some() =>
+                if is_tracked || self.parents.find_match(&path.to_string_lossy(), kind).is_some() =>
             {
                 Inclusion::Descend
             }
@@ -96,7 +96,7 @@ impl GitFilter {
 
     fn is_named(&self, path: &Path, kind: PathKind, temps_ignore: &TempsIgnore) -> Result<bool, BundleError> {
         // As in Git, `!dist` does not reach into ignored directories, where it would match `node_modules/*/dist`.
-        Ok(self.named.verdict(&path.to_string_lossy(), kind).is_some()
+        Ok(self.named.find_match(&path.to_string_lossy(), kind).is_some()
             || (temps_ignore.has_exception_for(path, kind)
                 && !self.git.matches(path.parent().unwrap_or(path), PathKind::Directory)?))
     }

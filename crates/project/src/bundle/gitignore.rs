@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 
 use super::BundleError;
-use super::patterns::{Case, PathKind, Patterns, Verdict, split_lines};
+use super::patterns::{Case, PathKind, PatternMatch, Patterns, split_lines};
 use super::plan::read_patterns;
 use crate::Directory;
 use repository::Repository;
@@ -190,8 +190,8 @@ impl Scope {
     fn matches(&self, path_from_top: &str, kind: PathKind) -> bool {
         let mut layers = self.layers.iter().rev();
         self.is_ignored
-            || layers.find_map(|(start, patterns)| patterns.verdict(path_from_top.get(*start..)?, kind))
-                == Some(Verdict::Excluded)
+            || layers.find_map(|(start, patterns)| patterns.find_match(path_from_top.get(*start..)?, kind))
+                == Some(PatternMatch::Excluded)
     }
 
     fn tracks(&self, path: &Path) -> bool {

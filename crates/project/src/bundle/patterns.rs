@@ -32,7 +32,7 @@ pub(super) enum Case {
 
 /// The effect of the pattern that matches a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PatternMatch {
     Excluded,
     /// The pattern starts with `!`.
     Included,
@@ -57,11 +57,11 @@ impl Patterns {
     }
 
     /// Matches only `path` itself, not its parents. The path is relative to the directory of the patterns.
-    pub(super) fn verdict(&self, path: &str, kind: PathKind) -> Option<Verdict> {
+    pub(super) fn find_match(&self, path: &str, kind: PathKind) -> Option<PatternMatch> {
         match self.matcher.matched(path, kind == PathKind::Directory) {
             Match::None => None,
-            Match::Ignore(_) => Some(Verdict::Excluded),
-            Match::Whitelist(_) => Some(Verdict::Included),
+            Match::Ignore(_) => Some(PatternMatch::Excluded),
+            Match::Whitelist(_) => Some(PatternMatch::Included),
         }
     }
 
@@ -69,7 +69,8 @@ impl Patterns {
     pub(super) fn exclusions(&self) -> impl Iterator<Item = &str> {
         self.lines.iter().map(|line| line.trim_end()).filter(|line| {
             !line.starts_with(['!', '#'])
-                && self.verdict(line.trim_matches('/'), PathKind::Directory) == Some(Verdict::Excluded)
+                && self.find_match(line.trim_matches('/'), PathKind::Directory)
+                    == Some(PatternMatch::Excluded)
         })
     }
 

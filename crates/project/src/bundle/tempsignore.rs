@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use super::BundleError;
-use super::patterns::{Case, PathKind, Patterns, Verdict, split_lines, syntax_error};
+use super::patterns::{Case, PathKind, PatternMatch, Patterns, split_lines, syntax_error};
 use crate::Directory;
 use crate::invisible::is_invisible;
 
@@ -69,12 +69,13 @@ impl TempsIgnore {
 
     /// Returns whether `path`, which is relative to the root, is excluded.
     pub(super) fn matches(&self, path: &Path, kind: PathKind) -> bool {
-        path.ends_with(".git") || self.0.verdict(&path.to_string_lossy(), kind) == Some(Verdict::Excluded)
+        path.ends_with(".git")
+            || self.0.find_match(&path.to_string_lossy(), kind) == Some(PatternMatch::Excluded)
     }
 
     /// Returns whether a `!` pattern includes `path`.
     pub(super) fn has_exception_for(&self, path: &Path, kind: PathKind) -> bool {
-        self.0.verdict(&path.to_string_lossy(), kind) == Some(Verdict::Included)
+        self.0.find_match(&path.to_string_lossy(), kind) == Some(PatternMatch::Included)
     }
 
     /// Returns the `!` patterns that give a path from the root, rather than a name at any depth.

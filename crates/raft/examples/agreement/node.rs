@@ -174,9 +174,9 @@ impl Peer for ClientService {
             created.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         let result = self.ledger.propose(Proposal { key, actor, command }).await;
-        let receipt = result.map_err(|error| Status::unavailable(error.to_string()))?;
-        receipt.result().map_err(|error| Status::failed_precondition(error.to_string()))?;
-        Ok(Response::new(ProposeResponse { receipt: Some(codec::encode(&receipt).into()), leader: None }))
+        let reply = result.map_err(|error| Status::unavailable(error.to_string()))?;
+        reply.result().map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(ProposeResponse { receipt: Some(codec::encode(&reply).into()), leader: None }))
     }
 
     /// Returns the applied index if this node is the leader. Otherwise, the response has no index.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use temps_core::command::{Command, Receipt};
+use temps_core::command::{Command, Reply};
 use temps_core::model::{Index, NodeId};
 use temps_wire::codec;
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
@@ -37,9 +37,9 @@ impl RaftLedger {
         }
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         match self.inner.write(&key, &by, command, deadline).await {
-            Attempt::Done(receipt) => {
-                let receipt = Some(Bytes::from(codec::encode(&receipt)));
-                Ok(ProposeResponse { receipt, leader: None })
+            Attempt::Done(reply) => {
+                let reply = Some(Bytes::from(codec::encode(&reply)));
+                Ok(ProposeResponse { receipt: reply, leader: None })
             }
             Attempt::NotLeader(leader) => {
                 Ok(ProposeResponse { receipt: None, leader: leader.map(|leader| leader.0) })
@@ -73,7 +73,7 @@ impl Inner {
         actor: &str,
         command: &Command,
         deadline: Instant,
-    ) -> Attempt<Receipt> {
+    ) -> Attempt<Reply> {
         let request = ProposeRequest {
             key: Some(key.to_owned()),
             by: actor.to_owned(),
@@ -82,8 +82,8 @@ impl Inner {
         let Some(member) = self.addresses.get(leader.0) else { return unknown_address_failure(leader) };
         let peer = Peer { node: leader, address: &member.address };
         match self.await_leader_response(peer, deadline, self.transport.propose(peer, request)).await {
-            Attempt::Done(ProposeResponse { receipt: Some(receipt), .. }) => match codec::decode(&receipt) {
-                Ok(receipt) => Attempt::Done(receipt),
+            Attempt::Done(ProposeResponse { receipt: Some(reply), .. }) => match codec::decode(&reply) {
+                Ok(reply) => Attempt::Done(reply),
                 Err(error) => Attempt::Failed(format!("{leader} sent an invalid response: {error}")),
             },
             Attempt::Done(ProposeResponse { leader, .. }) => Attempt::NotLeader(leader.map(NodeId)),

@@ -23,7 +23,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use temps_core::command::{Command, Receipt};
+use temps_core::command::{Command, Reply};
 use temps_core::model::{ClusterState, Index, Millis, NodeId};
 use temps_identity::CertSubject;
 use temps_ledger::{Leadership, Ledger, LedgerError, Proposal, TaskResults};
@@ -191,12 +191,12 @@ impl RaftLedger {
     ///
     /// # Errors
     /// [`LedgerError`].
-    pub async fn bootstrap(&self, author: &str, command: Command) -> Result<Receipt, LedgerError> {
+    pub async fn bootstrap(&self, author: &str, command: Command) -> Result<Reply, LedgerError> {
         let members = BTreeMap::from([(self.inner.node.0, self.inner.local_member.clone())]);
         match self.inner.raft.initialize(members).await {
             Ok(()) => {}
             // Already initialized. The idempotency key makes the proposal return the existing entry's
-            // receipt.
+            // reply.
             Err(openraft::errors::RaftError::APIError(_)) => {}
             Err(openraft::errors::RaftError::Fatal(_)) => return Err(LedgerError::ShuttingDown),
         }
@@ -316,7 +316,7 @@ impl Ledger for RaftLedger {
         self.inner.leadership.subscribe()
     }
 
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         self.inner.propose(proposal).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use openraft::ReadPolicy;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
-use temps_core::command::{Command, Entry, Outcome, Receipt};
+use temps_core::command::{Command, Entry, Outcome, Reply};
 use temps_core::model::{Index, NodeId};
 use temps_core::version;
 use temps_ledger::{LedgerError, Proposal, wall_clock};
@@ -118,7 +118,7 @@ impl LeaderSearch {
 }
 
 impl Inner {
-    pub(super) async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    pub(super) async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         self.check_not_fenced()?;
         let Proposal { key, actor, command } = proposal;
         // Check the log format before forwarding, because a leader on an older version might fail to decode
@@ -141,9 +141,9 @@ impl Inner {
             } else {
                 self.forward_proposal(leader, &key, &actor, &command, search.deadline).await
             };
-            if let Some(receipt) = search.record_attempt(leader, attempt)? {
-                self.wait_applied(receipt.index, search.deadline).await?;
-                return Ok(receipt);
+            if let Some(reply) = search.record_attempt(leader, attempt)? {
+                self.wait_applied(reply.index, search.deadline).await?;
+                return Ok(reply);
             }
         }
     }
@@ -186,9 +186,9 @@ impl Inner {
     }
 
     /// Returns the log format for a command, or a rejection if some node does not support the command.
-    fn log_format_for(&self, command: &Command) -> Result<u16, Receipt> {
+    fn log_format_for(&self, command: &Command) -> Result<u16, Reply> {
         self.applied_state.read(|state| {
-            let rejection = |reason| Receipt { index: state.index, outcome: Outcome::Rejected(reason) };
+            let rejection = |reason| Reply { index: state.index, outcome: Outcome::Rejected(reason) };
             version::for_command(state, command).map_err(rejection)
         })
     }
@@ -200,7 +200,7 @@ impl Inner {
         actor: &str,
         command: Command,
         deadline: Instant,
-    ) -> Attempt<Receipt> {
+    ) -> Attempt<Reply> {
         let version = match self.log_format_for(&command) {
             Ok(version) => version,
             Err(rejection) => return Attempt::Done(rejection),
@@ -225,12 +225,12 @@ impl Inner {
                 Attempt::Done(_) => {}
                 failure => return failure,
             },
-            Err(rejection) => return Attempt::Done(Receipt { index, outcome: Outcome::Rejected(rejection) }),
+            Err(rejection) => return Attempt::Done(Reply { index, outcome: Outcome::Rejected(rejection) }),
         }
         self.append(entry, deadline).await
     }
 
-    async fn append(&self, entry: Entry, deadline: Instant) -> Attempt<Receipt> {
+    async fn append(&self, entry: Entry, deadline: Instant) -> Attempt<Reply> {
         match timeout_at(deadline, self.raft.client_write(SharedEntry(Arc::new(entry)))).await {
             Err(_) => Attempt::Failed("the log entry was not acknowledged by a majority in time".to_owned()),
             Ok(Ok(response)) => Attempt::Done(response.data),
@@ -246,7 +246,7 @@ impl Inner {
 
     /// Handles a full disk by transferring leadership. Reports a retryable failure instead of a rejection,
     /// because an earlier attempt may already have written the command.
-    async fn yield_for_disk_space(&self, reason: String) -> Attempt<Receipt> {
+    async fn yield_for_disk_space(&self, reason: String) -> Attempt<Reply> {
         let tenure = self.leader_state.lock().as_ref().map(LeaderState::elapsed);
         // Every disk may be full, so limit how quickly leadership moves from node to node.
         if tenure.is_some_and(|tenure| tenure > MIN_LEADER_TENURE)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use temps_raft::StoreKey;
 
 use tempfile::TempDir;
-use temps_core::command::{Command, Receipt};
+use temps_core::command::{Command, Reply};
 use temps_core::model::NodeId;
 use temps_ledger::{Ledger, LedgerError, Proposal};
 use temps_raft::{OpenError, OpenOptions, RaftLedger, SnapshotSettings, Timings};
@@ -253,15 +253,11 @@ pub(crate) fn create_project_command(name: &str) -> Command {
     Command::CreateProject { name: name.to_owned() }
 }
 
-pub(crate) async fn put_project(node: &RaftLedger, name: &str) -> Result<Receipt, LedgerError> {
+pub(crate) async fn put_project(node: &RaftLedger, name: &str) -> Result<Reply, LedgerError> {
     propose(node, None, name).await
 }
 
-pub(crate) async fn propose(
-    node: &RaftLedger,
-    key: Option<&str>,
-    name: &str,
-) -> Result<Receipt, LedgerError> {
+pub(crate) async fn propose(node: &RaftLedger, key: Option<&str>, name: &str) -> Result<Reply, LedgerError> {
     let key = key.map(ToOwned::to_owned);
     node.propose(Proposal { key, actor: "test".to_owned(), command: create_project_command(name) }).await
 }

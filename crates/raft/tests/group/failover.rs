@@ -84,8 +84,8 @@ async fn pending_write_on_partitioned_leader_moves_to_new_leader_timed() {
     cluster.leader_among(&other_ids).await;
     put_project(cluster.node(other_ids[0]), "kept").await.unwrap();
     cluster.net.heal();
-    let receipt = pending_write.await.unwrap().unwrap();
-    assert!(receipt.result().is_ok(), "{receipt:?}");
+    let reply = pending_write.await.unwrap().unwrap();
+    assert!(reply.result().is_ok(), "{reply:?}");
     cluster.wait_for_convergence().await;
     assert!(cluster.all_have_project("waiting"));
     assert_eq!(cluster.any_node().state().projects.len(), 2);

@@ -66,16 +66,16 @@ async fn read_while_leaders_change(rounds: u64) {
             cluster.node(leader).step_down().await;
         }
         let name = format!("shop-{round}");
-        let receipt = propose(cluster.node(other_ids[0]), Some(&name), &name)
+        let reply = propose(cluster.node(other_ids[0]), Some(&name), &name)
             .await
             .expect("the majority accepts writes");
         // Any node that serves the read must see the write. The read must fail on the partitioned node.
         for id in cluster.ids() {
             if let Ok(index) = cluster.node(id).barrier().await {
                 assert!(
-                    index >= receipt.index,
+                    index >= reply.index,
                     "n{id} read index {index}, but {} was acknowledged",
-                    receipt.index
+                    reply.index
                 );
             }
         }

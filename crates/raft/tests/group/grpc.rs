@@ -80,10 +80,10 @@ async fn three_nodes_replicate_over_mutual_tls() {
     node3.barrier().await.unwrap();
     assert!(has_project(&node3, "shop-0") && has_project(&node3, "shop-59"));
 
-    let receipt = propose(&node3, Some("last"), "last").await.unwrap();
+    let reply = propose(&node3, Some("last"), "last").await.unwrap();
     node1.barrier().await.unwrap();
     node2.barrier().await.unwrap();
-    assert!(node1.state().index >= receipt.index && has_project(&node2, "last"));
+    assert!(node1.state().index >= reply.index && has_project(&node2, "last"));
 
     let leader = [&node1, &node2, &node3].into_iter().find(|n| n.status().leader == Some(n.node())).unwrap();
     let successor = leader.step_down().await.expect("another node takes over");
@@ -149,7 +149,7 @@ async fn register_node(ledger: &RaftLedger, identity: &NodeIdentity) {
         [Command::CreateJoinToken { hash: token, ttl: 60_000, uses: 1 }, Command::AddNode(new_node)]
     {
         let proposal = Proposal { key: None, actor: "test".to_owned(), command };
-        ledger.propose(proposal).await.expect("a receipt").result().expect("the command is accepted");
+        ledger.propose(proposal).await.expect("a reply").result().expect("the command is accepted");
     }
 }
 

@@ -13,10 +13,10 @@ async fn write_is_visible_locally_at_once_and_replicates() {
     let cluster = Cluster::without_elections(3).await;
     for (i, id) in cluster.ids().into_iter().enumerate() {
         let name = format!("shop-{id}");
-        let receipt = put_project(cluster.node(id), &name).await.unwrap();
-        assert_eq!(receipt.result(), Ok(Resource::Project(ProjectId(i as u64 + 1))));
-        assert!(has_project(cluster.node(id), &name), "the receipt arrived before the entry was applied");
-        assert!(cluster.node(id).state().index >= receipt.index);
+        let reply = put_project(cluster.node(id), &name).await.unwrap();
+        assert_eq!(reply.result(), Ok(Resource::Project(ProjectId(i as u64 + 1))));
+        assert!(has_project(cluster.node(id), &name), "the reply arrived before the entry was applied");
+        assert!(cluster.node(id).state().index >= reply.index);
     }
     cluster.wait_for_convergence().await;
     assert!(["shop-1", "shop-2", "shop-3"].iter().all(|name| cluster.all_have_project(name)));
@@ -25,8 +25,8 @@ async fn write_is_visible_locally_at_once_and_replicates() {
 #[tokio::test(flavor = "multi_thread")]
 async fn single_node_forms_quorum() {
     let cluster = Cluster::new(1).await;
-    let receipt = put_project(cluster.node(1), "shop").await.unwrap();
-    assert_eq!(cluster.node(1).barrier().await.unwrap(), receipt.index);
+    let reply = put_project(cluster.node(1), "shop").await.unwrap();
+    assert_eq!(cluster.node(1).barrier().await.unwrap(), reply.index);
     assert!(cluster.node(1).status().has_quorum);
     assert!(cluster.node(1).step_down().await.is_none());
 }
@@ -44,19 +44,19 @@ async fn bootstrap_is_idempotent() {
 async fn idempotency_key_applies_once_across_nodes() {
     let cluster = Cluster::without_elections(3).await;
     let first = propose(cluster.node(2), Some("key-1"), "shop").await.unwrap();
-    let second_receipt = propose(cluster.node(3), Some("key-1"), "shop").await.unwrap();
-    let third_receipt = propose(cluster.node(1), Some("key-1"), "another").await.unwrap();
-    assert_eq!((&second_receipt, &third_receipt), (&first, &first));
+    let second_reply = propose(cluster.node(3), Some("key-1"), "shop").await.unwrap();
+    let third_reply = propose(cluster.node(1), Some("key-1"), "another").await.unwrap();
+    assert_eq!((&second_reply, &third_reply), (&first, &first));
     cluster.wait_for_convergence().await;
     assert_eq!(cluster.node(1).state().projects.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rejected_command_returns_receipt() {
+async fn rejected_command_returns_reply() {
     let cluster = Cluster::without_elections(3).await;
     let follower = cluster.follower().await;
-    let receipt = put_project(cluster.node(follower), "Not A Name!").await.unwrap();
-    assert!(receipt.result().is_err(), "{receipt:?}");
+    let reply = put_project(cluster.node(follower), "Not A Name!").await.unwrap();
+    assert!(reply.result().is_err(), "{reply:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,15 +65,15 @@ async fn barrier_sees_writes_acknowledged_on_other_nodes() {
     for round in 0..30 {
         let (writer, reader) = (round % 3 + 1, (round + 1) % 3 + 1);
         let name = format!("shop-{round}");
-        let receipt = put_project(cluster.node(writer), &name).await.unwrap();
+        let reply = put_project(cluster.node(writer), &name).await.unwrap();
         let index = cluster.node(reader).barrier().await.unwrap();
-        assert!(index >= receipt.index, "read index {index} after index {} was acknowledged", receipt.index);
+        assert!(index >= reply.index, "read index {index} after index {} was acknowledged", reply.index);
         assert!(has_project(cluster.node(reader), &name));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_writers_get_distinct_receipts() {
+async fn concurrent_writers_get_distinct_replies() {
     let cluster = Cluster::without_elections(3).await;
     let writers = (0..90_u64).map(|n| {
         let node = cluster.node(n % 3 + 1).clone();
@@ -94,8 +94,8 @@ async fn change_watcher_reports_applied_index() {
     let cluster = Cluster::new(1).await;
     let mut changes = cluster.node(1).changes();
     changes.borrow_and_update();
-    let receipt = put_project(cluster.node(1), "shop").await.unwrap();
-    let index = *changes.wait_for(|index| *index >= receipt.index).await.unwrap();
+    let reply = put_project(cluster.node(1), "shop").await.unwrap();
+    let index = *changes.wait_for(|index| *index >= reply.index).await.unwrap();
     assert_eq!(index, cluster.node(1).state().index);
 }
 

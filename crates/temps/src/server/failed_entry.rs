@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use temps_core::command::{Entry, Receipt};
+use temps_core::command::{Entry, Reply};
 use temps_core::model::{ClusterState, Index};
 use temps_core::notification;
 use temps_identity::NodeIdentity;
@@ -48,12 +48,12 @@ fn notify(identity: &NodeIdentity, failure: &FailedEntry, state: &ClusterState) 
 
 /// Applies a log entry. In debug builds, panics at the kind of command named in `TEMPS_TEST_PANIC_AT`, so
 /// that tests can simulate a failing entry.
-fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Receipt {
-    let receipt = temps_core::apply::apply(state, index, entry);
+fn apply(state: &mut ClusterState, index: Index, entry: &Entry) -> Reply {
+    let reply = temps_core::apply::apply(state, index, entry);
     if cfg!(debug_assertions)
         && let Ok(kind) = std::env::var("TEMPS_TEST_PANIC_AT")
     {
         assert!(!format!("{:?}", entry.command).starts_with(&kind), "a test has asked for this panic");
     }
-    receipt
+    reply
 }

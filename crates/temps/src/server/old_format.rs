@@ -28,7 +28,7 @@ pub(super) async fn wait_for_switch(ledger: Arc<dyn Ledger>) {
         if is_leader && version::pending_upgrade(&state).is_some() {
             let actor = format!("node {}", ledger.node());
             match ledger.propose(Proposal { key: None, actor, command: Command::Upgrade }).await {
-                Ok(receipt) => debug!(?receipt, "proposed a newer log format"),
+                Ok(reply) => debug!(?reply, "proposed a newer log format"),
                 Err(error) => debug!(%error, "failed to switch the log format"),
             }
         }

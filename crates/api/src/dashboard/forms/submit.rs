@@ -114,7 +114,7 @@ impl Submission {
 
     fn is_repeated(&self) -> bool {
         let state = self.session.context.ledger.state();
-        state.receipts.iter().any(|(key, _)| key.contains(&self.idempotency_key))
+        state.replies.iter().any(|(key, _)| key.contains(&self.idempotency_key))
     }
 
     /// Renders the form's page again with the refusal: in the form if the page still has it, and otherwise at

@@ -281,13 +281,10 @@ pub(crate) async fn create_setup_code(
 /// Returns the stored result of an earlier request with the same idempotency key. Without this lookup, a
 /// retried removal would fail with "not found", because the first attempt already removed the token or user.
 fn replayed_result(state: &ClusterState, caller: &Caller) -> Option<ApiResult<PeopleChanged>> {
-    let receipt = state.receipts.get(&caller.ledger_idempotency_key()?)?;
-    let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
+    let reply = state.replies.get(&caller.ledger_idempotency_key()?)?;
+    let no_change = matches!(reply.outcome, Outcome::NoChange(_));
     Some(
-        receipt
-            .result()
-            .map(|_| PeopleChanged { no_change })
-            .map_err(|rejection| rejection_status(&rejection)),
+        reply.result().map(|_| PeopleChanged { no_change }).map_err(|rejection| rejection_status(&rejection)),
     )
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use temps_bucket::{ErrorKind, ObjectStore, backup_names};
-use temps_core::command::{BackupCommand, Command, Receipt};
+use temps_core::command::{BackupCommand, Command, Reply};
 use temps_core::model::{BackupDestination, BackupTarget, ClusterState, Index};
 use temps_ledger::wall_clock;
 use tokio::time::timeout;
@@ -89,7 +89,7 @@ pub(super) async fn follow_up(
     caller: &Caller,
     step: &str,
     command: BackupCommand,
-) -> ApiResult<Receipt> {
+) -> ApiResult<Reply> {
     context.propose(&caller.clone().with_key_scope(step, Scope::Cluster), Command::Backups(command)).await
 }
 

@@ -60,12 +60,12 @@ pub(crate) async fn add(
             None => return Err(Status::already_exists(format!("{name} was not added: {reason}"))),
         }
     }
-    let mut receipt = context.propose(&caller, Command::Backups(change)).await?;
-    let no_change = matches!(receipt.outcome, Outcome::NoChange(_));
+    let mut reply = context.propose(&caller, Command::Backups(change)).await?;
+    let no_change = matches!(reply.outcome, Outcome::NoChange(_));
     if no_change {
-        receipt = follow_up(context, &caller, "save", BackupCommand::SaveNow { name: name.clone() }).await?;
+        reply = follow_up(context, &caller, "save", BackupCommand::SaveNow { name: name.clone() }).await?;
     }
-    let result = await_backup(context, &caller, name, receipt.index).await;
+    let result = await_backup(context, &caller, name, reply.index).await;
     let is_stored = context.ledger.state().backup_destinations.get(name).is_some_and(|d| d.target == target);
     match result {
         _ if !is_stored => Err(Status::already_exists(format!(
@@ -101,8 +101,8 @@ pub(crate) fn check(state: &ClusterState, caller: &Caller, change: &BackupComman
         actor: caller.actor(),
         command: Command::Backups(change.clone()),
     };
-    let receipt = apply(&mut state.clone(), state.index + 1, &entry);
-    receipt.result().map(drop).map_err(|rejection| rejection_status(&rejection))
+    let reply = apply(&mut state.clone(), state.index + 1, &entry);
+    reply.result().map(drop).map_err(|rejection| rejection_status(&rejection))
 }
 
 fn check_abandoning(state: &ClusterState, name: &str, accepted: &[String]) -> ApiResult<()> {

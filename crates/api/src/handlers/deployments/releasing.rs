@@ -1,7 +1,7 @@
 //! Handlers that start a deployment, or say what it would change. Each only translates its request:
 //! [`temps_core::releasing`] decides what is deployed.
 
-use temps_core::command::{Outcome, Receipt, Rejection};
+use temps_core::command::{Outcome, Rejection, Reply};
 use temps_core::model::{Commit, DeploymentId, Release, RotatedSecrets};
 use temps_core::releasing::{Comparison, Deploy, GivenSettings, Harm, Intent, Prepared, Request, prepare};
 use temps_wire::proto::{self, Accepted, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest};
@@ -111,28 +111,24 @@ async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> Api
     for _ in 0..MAX_ATTEMPTS {
         let state = context.read_fresh().await?;
         // A repeated request gets its first result, even if it would now be refused.
-        if let Some(receipt) = caller.ledger_idempotency_key().and_then(|key| state.receipts.get(&key)) {
-            let deployment = state.deployments.get(&DeploymentId(accepted_response(receipt)?.deployment));
+        if let Some(reply) = caller.ledger_idempotency_key().and_then(|key| state.replies.get(&key)) {
+            let deployment = state.deployments.get(&DeploymentId(accepted_response(reply)?.deployment));
             let comparison = deployment.and_then(|deployment| Comparison::of_deployment(&state, deployment));
-            return respond(context, receipt, comparison.map(|found| view(&found, request, caller)));
+            return respond(context, reply, comparison.map(|found| view(&found, request, caller)));
         }
         let Prepared { command, comparison } =
             prepare(&state, &caller.name, request).map_err(|e| rejection_status(&e))?;
         if let Some(refusal) = comparison.as_ref().ok().and_then(|comparison| refusal(&comparison.harms)) {
             return Err(refusal);
         }
-        let receipt = context.write(caller, command).await?;
-        match (&receipt.outcome, comparison) {
+        let reply = context.write(caller, command).await?;
+        match (&reply.outcome, comparison) {
             (Outcome::Rejected(Rejection::Stale { .. }), Ok(_)) => {}
             (Outcome::Rejected(Rejection::Stale { .. }), Err(rejection)) => {
                 return Err(rejection_status(&rejection));
             }
             (_, comparison) => {
-                return respond(
-                    context,
-                    &receipt,
-                    comparison.ok().map(|found| view(&found, request, caller)),
-                );
+                return respond(context, &reply, comparison.ok().map(|found| view(&found, request, caller)));
             }
         }
     }
@@ -148,10 +144,10 @@ pub(crate) fn refusal(harms: &[Harm]) -> Option<Status> {
 
 fn respond(
     context: &ApiContext,
-    receipt: &Receipt,
+    reply: &Reply,
     comparison: Option<proto::Comparison>,
 ) -> ApiResult<Accepted> {
-    let (accepted, state) = (accepted_response(receipt)?, context.ledger.state());
+    let (accepted, state) = (accepted_response(reply)?, context.ledger.state());
     let release = state.release(state.deployments.get(&DeploymentId(accepted.deployment)).map(|d| d.to));
     let covered = overrides_to_proto(&release.map(Release::overrides).unwrap_or_default());
     Ok(Accepted { covered, comparison, ..accepted })

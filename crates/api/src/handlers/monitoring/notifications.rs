@@ -337,9 +337,9 @@ pub(crate) async fn test(
     let name = request.name;
     limits::check_text_length("the name", &name)?;
     let mut changes = context.ledger.changes();
-    let receipt = context.propose(&caller, Command::TestChannel { name: name.clone() }).await?;
+    let reply = context.propose(&caller, Command::TestChannel { name: name.clone() }).await?;
     // The test message is the only notification that this log entry produces, so its position is 0.
-    let notification_id = EventId { index: receipt.index, position: 0 };
+    let notification_id = EventId { index: reply.index, position: 0 };
     let wait_for_result = async {
         loop {
             let state = context.ledger.state();

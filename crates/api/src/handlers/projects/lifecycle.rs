@@ -24,15 +24,15 @@ pub(crate) async fn stop(
     limits::check_environment(&project, &environment)?;
     check_scaling(context, Scaling::Stop, (&project, &environment), &accept).await?;
     let command = Lifecycle::Stop { project: project.clone(), environment: environment.clone() };
-    let receipt = context.propose(&caller, Command::Lifecycle(command)).await?;
+    let reply = context.propose(&caller, Command::Lifecycle(command)).await?;
     let state = context.ledger.state();
-    // The receipt's entry has ended the cancelled deployments, and so has written their last events.
-    let events = state.events.range(EventId { index: receipt.index, position: 0 }..).map(|(_, event)| event);
+    // The reply's entry has ended the cancelled deployments, and so has written their last events.
+    let events = state.events.range(EventId { index: reply.index, position: 0 }..).map(|(_, event)| event);
     let ends = events
-        .take_while(|e| e.id.index == receipt.index)
+        .take_while(|e| e.id.index == reply.index)
         .filter(|e| matches!(e.kind, EventKind::Ended { .. }));
     Ok(LifecycleChanged {
-        no_change: matches!(receipt.outcome, Outcome::NoChange(_)),
+        no_change: matches!(reply.outcome, Outcome::NoChange(_)),
         cancelled: ends.filter_map(|event| Some(event.deployment?.0)).collect(),
         release: state.environment(&project, &environment).and_then(|e| Some(e.current?.0)),
         ..LifecycleChanged::default()

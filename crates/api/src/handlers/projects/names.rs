@@ -32,9 +32,9 @@ pub(crate) async fn create_environment(
         is_created_silently = state.environment(&project, &environment).is_none();
         Command::SetVariables { project, environment, set: Variables::new(), remove: Vec::new() }
     };
-    let receipt = context.write_unchecked(&caller, command).await?;
-    receipt.result().map_err(|e| rejection_status(&e))?;
-    let no_change = matches!(receipt.outcome, Outcome::NoChange(_)) && !is_created_silently;
+    let reply = context.write_unchecked(&caller, command).await?;
+    reply.result().map_err(|e| rejection_status(&e))?;
+    let no_change = matches!(reply.outcome, Outcome::NoChange(_)) && !is_created_silently;
     Ok(CreateEnvironmentResponse { no_change })
 }
 

@@ -64,8 +64,8 @@ pub(crate) async fn add(
     let key = caller.ledger_idempotency_key().map(|key| format!("{key}/certificate"));
     let command = Command::PutCertificate(uploaded_cert);
     let proposal = Proposal { key, actor: caller.actor(), command };
-    let receipt = context.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
-    receipt.result().map_err(|e| rejection_status(&e))?;
+    let reply = context.ledger.propose(proposal).await.map_err(|e| ledger_status(&e))?;
+    reply.result().map_err(|e| rejection_status(&e))?;
     Ok(DomainChanged { no_change: false, needs_restart })
 }
 
@@ -178,7 +178,7 @@ pub(crate) async fn verify(
         let proposal =
             Proposal { key, actor, command: Command::RetryCertificate { name: order_name.clone() } };
         response.ordered_again =
-            context.ledger.propose(proposal).await.is_ok_and(|receipt| receipt.result().is_ok());
+            context.ledger.propose(proposal).await.is_ok_and(|reply| reply.result().is_ok());
     }
     Ok(response)
 }

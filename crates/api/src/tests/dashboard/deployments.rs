@@ -107,9 +107,8 @@ async fn skip_that_loses_a_race_with_the_planner_keeps_nothing() {
     let skip = Command::Promote { deployment: SECOND, all: false, basis: None };
     let command = skip.based_on_record(&cluster.log.state());
     cluster.apply_plan(vec![Action::Watch { deployment: SECOND }]).await;
-    let receipt =
-        cluster.log.propose(Proposal { key: None, actor: "anna".to_owned(), command }).await.unwrap();
-    assert!(matches!(receipt.outcome, Outcome::Rejected(Rejection::Stale { .. })), "{receipt:?}");
+    let reply = cluster.log.propose(Proposal { key: None, actor: "anna".to_owned(), command }).await.unwrap();
+    assert!(matches!(reply.outcome, Outcome::Rejected(Rejection::Stale { .. })), "{reply:?}");
     assert!(!stored(&cluster, 2).is_promoted);
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use temps_core::apply::apply;
-use temps_core::command::{Command, Entry, LOG_FORMAT, NotifyCommand, Receipt};
+use temps_core::command::{Command, Entry, LOG_FORMAT, NotifyCommand, Reply};
 use temps_core::model::{ClusterState, EventId, Index, Millis, NodeId, Notification};
 use temps_ledger::{Leadership, Ledger, LedgerError, Proposal, wall_clock};
 use tokio::sync::{oneshot, watch};
@@ -52,10 +52,10 @@ impl Replica {
         replica
     }
 
-    fn apply(&self, index: Index, entry: &Entry) -> Receipt {
-        let receipt = apply(Arc::make_mut(&mut self.state.lock()), index, entry);
+    fn apply(&self, index: Index, entry: &Entry) -> Reply {
+        let reply = apply(Arc::make_mut(&mut self.state.lock()), index, entry);
         self.changes.send_replace(index);
-        receipt
+        reply
     }
 }
 
@@ -114,12 +114,12 @@ impl FakeRaftGroup {
     }
 
     /// Commits a command from a client other than the notifiers. Returns `None` if there is no leader.
-    pub(super) fn write(&self, command: Command) -> Option<Receipt> {
+    pub(super) fn write(&self, command: Command) -> Option<Reply> {
         self.append(self.leader()?, Proposal { key: None, actor: "ann".to_owned(), command })
     }
 
     /// Commits a proposal from any running node, provided that there is a leader.
-    fn append(&self, proposer: NodeId, proposal: Proposal) -> Option<Receipt> {
+    fn append(&self, proposer: NodeId, proposal: Proposal) -> Option<Reply> {
         let mut inner = self.inner.lock();
         inner.leadership.leader?;
         inner.replicas.get(&proposer)?;
@@ -128,7 +128,7 @@ impl FakeRaftGroup {
             Entry { version: LOG_FORMAT, clock: self.now(), wall_time: wall_clock(), key, actor, command };
         inner.entries.push(entry.clone());
         let index = inner.entries.len() as Index;
-        let receipts: Vec<_> = inner.replicas.values().map(|replica| replica.apply(index, &entry)).collect();
+        let replies: Vec<_> = inner.replicas.values().map(|replica| replica.apply(index, &entry)).collect();
         let state = inner.replicas.values().next()?.state.lock().clone();
         let new_notifications = state.notifications.queue.range(EventId { index, position: 0 }..);
         inner
@@ -137,7 +137,7 @@ impl FakeRaftGroup {
         drop(inner);
         // Notify after unlocking, because waiters take the lock.
         self.changes.send_replace(index);
-        receipts.into_iter().next()
+        replies.into_iter().next()
     }
 
     pub(super) fn all_notifications(&self) -> BTreeMap<EventId, Notification> {
@@ -207,7 +207,7 @@ impl Ledger for ReplicaLedger {
         self.replica.leadership.subscribe()
     }
 
-    async fn propose(&self, proposal: Proposal) -> Result<Receipt, LedgerError> {
+    async fn propose(&self, proposal: Proposal) -> Result<Reply, LedgerError> {
         let no_quorum = || LedgerError::NoQuorum { reason: "this is a test".to_owned() };
         let was_delivered = match &proposal.command {
             Command::Notify(NotifyCommand::Attempted(attempts)) => {
@@ -224,11 +224,11 @@ impl Ledger for ReplicaLedger {
         }
         // Simulate the time that a majority of nodes would take to write to disk.
         tokio::time::sleep(Duration::from_micros(500)).await;
-        let receipt = self.group.append(self.node, proposal).ok_or_else(no_quorum)?;
+        let reply = self.group.append(self.node, proposal).ok_or_else(no_quorum)?;
         if was_delivered {
             self.group.pause_if_breakpoint(PausePoint::AfterCommit).await;
         }
-        if fault_code == 1 { Err(no_quorum()) } else { Ok(receipt) }
+        if fault_code == 1 { Err(no_quorum()) } else { Ok(reply) }
     }
 
     async fn barrier(&self) -> Result<Index, LedgerError> {

@@ -12,8 +12,8 @@ use crate::databases::{
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseEngine, DatabaseOrigin, DatabasePart, DatabaseRole,
     DatabaseSettings, DatabaseStore, DeploymentKind, EnvironmentId, FormerRepository, Millis,
-    OverriddenValues, ProjectId, Release, ReleaseId, ReleaseVerdict, RemovedDatabase, RuntimeKind, Source,
-    Variables, Volume,
+    OverriddenValues, ProjectId, Release, ReleaseId, RemovedDatabase, RuntimeKind, Source, Variables,
+    Verdict, Volume,
 };
 use crate::{backups, databases, recovery, text};
 
@@ -197,7 +197,7 @@ impl ApplyContext<'_> {
             variables: Variables::new(),
             files: Variables::new(),
             created_at: 0,
-            verdict: ReleaseVerdict::Unproven,
+            verdict: Verdict::Unproven,
             copy_of: None,
             address_digest: None,
         });

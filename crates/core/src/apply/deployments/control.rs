@@ -2,9 +2,7 @@
 
 use crate::apply::{ApplyContext, ApplyResult, not_found};
 use crate::command::{Outcome, Rejection, Resource};
-use crate::model::{
-    Cause, Deployment, DeploymentId, EventKind, Phase, ReleaseId, ReleaseVerdict, TargetEvent,
-};
+use crate::model::{Cause, Deployment, DeploymentId, EventKind, Phase, ReleaseId, TargetEvent, Verdict};
 use crate::rollout::promotion::release_to_keep;
 
 impl ApplyContext<'_> {
@@ -129,7 +127,7 @@ impl ApplyContext<'_> {
             }
             watched.watch_until = watched.watch_until.min(Some(clock));
         }
-        self.judge(release, ReleaseVerdict::Good, None);
+        self.judge(release, Verdict::Good, None);
         let environment = self.state.releases.get(&release).map(|release| release.environment);
         let event = TargetEvent::ReleasePromoted { release, actor: self.actor.to_owned() };
         self.emit_target_event(Some(id), environment, event);

@@ -3,7 +3,7 @@
 use crate::apply::ApplyContext;
 use crate::model::{
     Decision, DeploymentId, DesiredState, EnvironmentId, EventKind, Instance, InstanceGroup, InstanceId,
-    Millis, NodeId, ObservedState, Reason, Release, ReleaseId, ReleaseVerdict,
+    Millis, NodeId, ObservedState, Reason, Release, ReleaseId, Verdict,
 };
 use crate::nodes::assignment::{drain_timeout, instance_spec};
 use crate::rollout::strategy::limits;
@@ -129,7 +129,7 @@ impl ApplyContext<'_> {
             .and_then(|e| self.state.releases.get(&e.current?));
         let blocks_rollback = release.zip(target).is_some_and(|(own, target)| {
             own.id != target.id
-                && matches!(own.verdict, ReleaseVerdict::Failing { .. })
+                && matches!(own.verdict, Verdict::Failing { .. })
                 && (own.verdict.is_down() || !self.format.protects_long_requests())
                 && (limits(&target.spec, &instance.process).surge == 0
                     || limits(&own.spec, &instance.process).no_overlap)

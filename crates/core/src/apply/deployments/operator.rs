@@ -13,8 +13,8 @@ use crate::derived::{self, Site};
 use crate::legacy::defaults::{self, Target};
 use crate::model::{
     Commit, Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus,
-    EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, ReleaseVerdict, Settings, Source,
-    Spec, Variables,
+    EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, Settings, Source, Spec, Variables,
+    Verdict,
 };
 use crate::rollout::schema;
 use crate::routing::{address, shared_hosts};
@@ -195,7 +195,7 @@ impl ApplyContext<'_> {
             variables,
             files,
             created_at: 0,
-            verdict: ReleaseVerdict::Unproven,
+            verdict: Verdict::Unproven,
             copy_of: None,
             address_digest,
         };

@@ -7,9 +7,7 @@ use crate::apply::{ApplyContext, ApplyResult, invalid, not_found, validate};
 use crate::command::{Outcome, Rejection, Resource};
 use crate::containers::public_variables;
 use crate::derived::Site;
-use crate::model::{
-    Artifact, DeploymentId, DeploymentKind, Phase, Release, ReleaseId, ReleaseVerdict, Source,
-};
+use crate::model::{Artifact, DeploymentId, DeploymentKind, Phase, Release, ReleaseId, Source, Verdict};
 use crate::releasing;
 
 impl ApplyContext<'_> {
@@ -68,7 +66,7 @@ impl ApplyContext<'_> {
             variables,
             files,
             created_at: 0,
-            verdict: ReleaseVerdict::Unproven,
+            verdict: Verdict::Unproven,
             copy_of: None,
             address_digest,
         };

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use crate::apply::{ApplyContext, ApplyResult, invalid};
 use crate::command::{Outcome, Rejection, Resource};
 use crate::model::{
-    Deployment, DeploymentId, DeploymentKind, EventKind, Phase, Release, ReleaseId, ReleaseVerdict,
-    RotatedSecrets,
+    Deployment, DeploymentId, DeploymentKind, EventKind, Phase, Release, ReleaseId, RotatedSecrets, Verdict,
 };
 use crate::rollout::{kept, schema};
 use crate::routing::{moved_domains, shared_hosts};
@@ -54,7 +53,7 @@ impl ApplyContext<'_> {
         };
         // Allow a rollback to the current release if that release is marked `Rejected`, because the rollback
         // clears the mark.
-        let is_rejected = current.is_some_and(|id| self.state.verdict(id) == ReleaseVerdict::Rejected);
+        let is_rejected = current.is_some_and(|id| self.state.verdict(id) == Verdict::Rejected);
         let leaves_copy = original.is_some() && secrets == Some(RotatedSecrets::Restore);
         let target = match to {
             None if in_progress => current_deployment,
@@ -109,10 +108,9 @@ impl ApplyContext<'_> {
             None => (original, false),
             Some(copy) => match self.state.release(current).filter(|current| current.is_equivalent(&copy)) {
                 Some(current) => (current.id, true),
-                None => (
-                    self.new_release(Release { verdict: ReleaseVerdict::Unproven, copy_of: None, ..copy }),
-                    true,
-                ),
+                None => {
+                    (self.new_release(Release { verdict: Verdict::Unproven, copy_of: None, ..copy }), true)
+                }
             },
         };
         if Some(release) == current && is_copy && !in_progress && !is_rejected {

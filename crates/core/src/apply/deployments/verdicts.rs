@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::apply::ApplyContext;
 use crate::model::{
     Cause, Deployment, DeploymentId, EnvironmentId, EventKind, Evidence, Millis, Phase, Probation, Release,
-    ReleaseId, ReleaseVerdict, SmallMap, TargetChange, TargetEvent,
+    ReleaseId, SmallMap, TargetChange, TargetEvent, Verdict,
 };
 use crate::rollout::{kept, values};
 
@@ -18,13 +18,13 @@ const MAX_ALTERNATIVES: usize = 10;
 const MIN_PROBATION: Millis = 30_000;
 
 impl ApplyContext<'_> {
-    pub(crate) fn set_verdict(&mut self, id: ReleaseId, verdict: ReleaseVerdict) {
+    pub(crate) fn set_verdict(&mut self, id: ReleaseId, verdict: Verdict) {
         if self.format.has_verdicts()
             && let Some(release) = self.state.releases.get_mut(&id)
         {
             release.verdict = verdict;
         }
-        if verdict == ReleaseVerdict::Good {
+        if verdict == Verdict::Good {
             self.accept_home_page(id);
         }
     }
@@ -32,14 +32,14 @@ impl ApplyContext<'_> {
     pub(in crate::apply) fn judge(
         &mut self,
         id: ReleaseId,
-        verdict: ReleaseVerdict,
+        verdict: Verdict,
         cause: Option<&Cause>,
     ) -> Option<()> {
         let release = self.state.releases.get(&id)?;
         let (environment, was_bad, now) = (release.environment, release.verdict.is_bad(), self.state.clock);
         self.set_verdict(id, verdict);
         let record = self.state.environments.get_mut(&environment).filter(|e| e.current == Some(id))?;
-        record.probation.take_if(|_| verdict == ReleaseVerdict::Good);
+        record.probation.take_if(|_| verdict == Verdict::Good);
         let probation = record.probation.as_mut()?;
         probation.cause = cause.cloned().map(Box::new);
         if was_bad != verdict.is_bad() {
@@ -79,7 +79,7 @@ impl ApplyContext<'_> {
 
         // Do not keep `from` as a fallback if its rollout was abandoned halfway without a verdict, for
         // example because a newer deployment superseded it.
-        let is_abandoned = self.state.verdict(from) == ReleaseVerdict::Unproven
+        let is_abandoned = self.state.verdict(from) == Verdict::Unproven
             && active.is_some_and(|d| d.to == from && !d.is_rollback() && d.watch_until.is_none());
         let target = self.copy_for_rollback(from, to, deployment).unwrap_or(to);
         self.begin_probation(id, target, failed_deployment)?;
@@ -121,7 +121,7 @@ impl ApplyContext<'_> {
     /// already `Good`.
     pub(in crate::apply) fn make_current(&mut self, id: DeploymentId) -> Option<()> {
         let Deployment { environment, to: release, watch_until, .. } = *self.state.deployments.get(&id)?;
-        if !self.format.has_verdicts() || self.state.verdict(release) == ReleaseVerdict::Good {
+        if !self.format.has_verdicts() || self.state.verdict(release) == Verdict::Good {
             let environment = self.state.environments.get_mut(&environment)?;
             (environment.current, environment.probation) = (Some(release), None);
             return Some(());
@@ -252,7 +252,7 @@ impl ApplyContext<'_> {
             }
         }
         for other in others {
-            self.set_verdict(other, ReleaseVerdict::Rejected);
+            self.set_verdict(other, Verdict::Rejected);
         }
         Some(())
     }
@@ -277,11 +277,9 @@ impl ApplyContext<'_> {
             if let Some(probation) = &mut environment.probation {
                 // Remove all fallback releases except the rejected ones. A rejected release stays in the list
                 // only so that it is not pruned, because the operator may want to return to it.
-                probation
-                    .alternatives
-                    .retain(|id| *id != target && verdict(id) == Some(ReleaseVerdict::Rejected));
+                probation.alternatives.retain(|id| *id != target && verdict(id) == Some(Verdict::Rejected));
             }
-            self.set_verdict(target, ReleaseVerdict::Unproven);
+            self.set_verdict(target, Verdict::Unproven);
             self.accept_home_page(target);
         }
         Some(())
@@ -293,10 +291,10 @@ impl ApplyContext<'_> {
         let current = self.state.environments.get(&deployment.environment)?.current;
         let (release, is_rollback) = (deployment.to, deployment.is_rollback());
         if current != Some(release) && (deployment.phase.is_active() || !is_rollback) {
-            self.set_verdict(release, ReleaseVerdict::Rejected);
+            self.set_verdict(release, Verdict::Rejected);
         }
-        if is_rollback && self.state.verdict(current?) == ReleaseVerdict::Rejected {
-            self.set_verdict(current?, ReleaseVerdict::Unproven);
+        if is_rollback && self.state.verdict(current?) == Verdict::Rejected {
+            self.set_verdict(current?, Verdict::Unproven);
         }
         Some(())
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Cluster;
 use crate::access::next_clock_record;
-use crate::command::{Access, Command, NewCode, NewToken, Outcome, Receipt, Rejection, Resource};
+use crate::command::{Access, Command, NewCode, NewToken, Outcome, Rejection, Reply, Resource};
 use crate::model::{
     ClusterState, Grant, MAX_SESSION_LIFETIME, Redacted, Role, SESSION_IDLE_TIMEOUT, Session, SessionId,
     TokenId, UserId,
@@ -80,7 +80,7 @@ impl Cluster {
         id
     }
 
-    pub(super) fn try_sign_in(&mut self, user: UserId) -> Receipt {
+    pub(super) fn try_sign_in(&mut self, user: UserId) -> Reply {
         let password_index = self.state.people.by_id[&user].password_index;
         let hash = format!("session at {}", self.state.index);
         self.write(Command::Access(Access::SignIn { user, password_index, hash }))

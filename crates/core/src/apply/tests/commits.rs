@@ -19,8 +19,8 @@ fn spec_with_commit(hash: &str, subject: &str) -> Spec {
 fn new_commit_with_same_content_creates_no_release() {
     let mut cluster = Cluster::new();
     let first = cluster.succeed(deploy('a', spec_with_commit("1", "Begin")));
-    let receipt = cluster.write(deploy('a', spec_with_commit("2", "Write a README")));
-    assert!(matches!(receipt.outcome, Outcome::NoChange(_)), "{receipt:?}");
+    let reply = cluster.write(deploy('a', spec_with_commit("2", "Write a README")));
+    assert!(matches!(reply.outcome, Outcome::NoChange(_)), "{reply:?}");
     let release = &cluster.state.releases[&cluster.state.deployments[&first].to];
     assert_eq!(release.spec.commit.as_ref().unwrap().summary(), "1111111 Begin (Ann)");
     cluster.succeed(deploy('b', spec_with_commit("2", "Write a README")));

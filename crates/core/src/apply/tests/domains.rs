@@ -1,7 +1,7 @@
 //! Tests for custom domains and their certificates.
 
 use super::{Cluster, deploy, spec};
-use crate::command::{AcmeUpdate, Command, NotifyCommand, Observation, Outcome, Receipt};
+use crate::command::{AcmeUpdate, Command, NotifyCommand, Observation, Outcome, Reply};
 use crate::model::{
     Acme, AcmeDns, Certificate, CertificateId, CertificateOrigin, EnvironmentId, EventKind, NodeId, Redacted,
     Spec,
@@ -58,11 +58,11 @@ pub(super) fn with_domain(domain: &str) -> Spec {
 }
 
 impl Cluster {
-    pub(super) fn apply_acme_update(&mut self, update: AcmeUpdate) -> Receipt {
+    pub(super) fn apply_acme_update(&mut self, update: AcmeUpdate) -> Reply {
         self.write(Command::Certify(update))
     }
 
-    pub(super) fn fail_order(&mut self, name: &str, retry_at: u64) -> Receipt {
+    pub(super) fn fail_order(&mut self, name: &str, retry_at: u64) -> Reply {
         self.apply_acme_update(AcmeUpdate::Failed {
             name: name.to_owned(),
             reason: "no\x1b[31m answer".to_owned(),

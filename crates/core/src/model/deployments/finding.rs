@@ -9,7 +9,7 @@ use crate::text;
 /// The conclusion of a traffic analysis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum Conclusion {
     /// Too few requests to reach a conclusion.
     #[serde(rename = "too_few")]
     TooFewRequests,
@@ -30,7 +30,8 @@ pub enum Verdict {
 /// The result of analyzing a release's traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    pub verdict: Verdict,
+    #[serde(rename = "verdict")]
+    pub conclusion: Conclusion,
     /// Failed requests or slow responses of the new release.
     pub new: Ratio,
     /// The period that `new` covers, or `None` if it covers the whole deployment.
@@ -40,7 +41,7 @@ pub struct Finding {
     pub old: Ratio,
     /// The highest tolerated rate, in parts per million.
     pub limit: u64,
-    /// Minimum number of requests for a verdict.
+    /// Minimum number of requests for a conclusion.
     #[serde(rename = "needed")]
     pub min_requests: u64,
     /// Latency above which a response counts as slow.
@@ -63,15 +64,15 @@ impl Finding {
         let Ratio { count, total } = self.new;
         let window = self.window.map(|time| format!(" within {}", text::duration(time))).unwrap_or_default();
         let limit = format_percent(self.limit);
-        match self.verdict {
-            Verdict::TooFewRequests if total == 0 => {
+        match self.conclusion {
+            Conclusion::TooFewRequests if total == 0 => {
                 "No requests to judge the new release by: health checks decided".to_owned()
             }
-            Verdict::TooFewRequests => format!(
+            Conclusion::TooFewRequests => format!(
                 "Too few requests to analyze the new release ({} needed, {total} received, {count} failed), so only health checks were used",
                 self.min_requests
             ),
-            Verdict::WithinLimit => {
+            Conclusion::WithinLimit => {
                 let [new_p95, old_p95] = self.p95.map(|time| time.map(text::duration));
                 let previous_suffix = old_p95
                     .map(|previous_suffix| format!(", previously {previous_suffix}"))
@@ -85,12 +86,12 @@ impl Finding {
                     self.describe_baseline()
                 )
             }
-            Verdict::Inconclusive => format!(
+            Conclusion::Inconclusive => format!(
                 "Error rate {} ({count} of {total} requests), previously {}: above the limit of {limit}, but only briefly or while the previous release failed too",
                 format_percent(self.new.rate()),
                 self.describe_baseline()
             ),
-            Verdict::Failing => {
+            Conclusion::Failing => {
                 let [errors, refused, reset] = self.failures_by_kind;
                 let unanswered = match self.unanswered {
                     0 => String::new(),
@@ -102,14 +103,14 @@ impl Finding {
                     self.describe_baseline()
                 )
             }
-            Verdict::NotFound => format!(
+            Conclusion::NotFound => format!(
                 "{} of requests ({} of {total}{window}) got 404 on paths that the previous release served; the limit is {limit}; if the 404s are intended, set `not_found_limit = \"100%\"` in `[rollback]`",
                 // Clamp to 100%: the 404 count and the request total come from different edges, which report
                 // at different times.
                 format_percent(self.new.rate().min(MILLION)),
                 count.min(total)
             ),
-            Verdict::Slow => {
+            Conclusion::Slow => {
                 let threshold = text::duration(self.slow_threshold.unwrap_or_default());
                 format!(
                     "{} of responses took longer than {threshold} ({count} of {total}{window}), previously {}; the limit is {limit}",

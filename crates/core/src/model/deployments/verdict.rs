@@ -12,7 +12,7 @@ use crate::model::id::{Millis, NodeId, ReleaseId};
 /// The cluster's assessment of whether a release works. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ReleaseVerdict {
+pub enum Verdict {
     /// The release has passed a watch period.
     Good,
     #[default]
@@ -27,7 +27,7 @@ pub enum ReleaseVerdict {
     Rejected,
 }
 
-impl ReleaseVerdict {
+impl Verdict {
     #[must_use]
     pub fn is_bad(self) -> bool {
         self > Self::Unproven

@@ -3,8 +3,8 @@
 use super::{deployments, processes, requests, wait};
 use crate::databases::failover;
 use crate::model::{
-    ClusterState, DeploymentId, Environment, Millis, RELEASE_PROCESS, Release, ReleaseId, ReleaseVerdict,
-    RotatedSecrets, TaskKind, WaitSubject,
+    ClusterState, DeploymentId, Environment, Millis, RELEASE_PROCESS, Release, ReleaseId, RotatedSecrets,
+    TaskKind, Verdict, WaitSubject,
 };
 use crate::plan::{JobWait, Plan, place_job, probation};
 use crate::rollout::kept;
@@ -36,22 +36,22 @@ fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> 
     let subject = WaitSubject::Release(environment.id);
     let id = release.id;
     let logs = WayOut::ShowLogs(environment.id);
-    let can_start = release.verdict != ReleaseVerdict::CannotStart;
+    let can_start = release.verdict != Verdict::CannotStart;
     let keep = state.deployment_of(release).filter(|d| can_start && can_keep(state, d)).map(|d| d.id);
     let cause = probation.cause.as_ref().map(|cause| cause.describe_with(&|node| state.node_name(node)));
     let problem = match (release.verdict, cause) {
-        (ReleaseVerdict::Good | ReleaseVerdict::Unproven, _) => {
+        (Verdict::Good | Verdict::Unproven, _) => {
             let is_excused = failover::affects_requests(state, environment.id, now);
             let deadline = Some(probation.until).filter(|until| *until > now && !is_excused);
             let expiry = (deadline, "it passes if its instances and its requests are healthy");
             return Some(Wait { keep, ..wait(subject, format!("{id} to prove itself"), expiry, logs) });
         }
-        (ReleaseVerdict::Rejected, _) => {
+        (Verdict::Rejected, _) => {
             format!("{id} was rejected by a person, but nothing has replaced it")
         }
-        (ReleaseVerdict::CannotStart, Some(cause)) => format!("{id} cannot start: {cause}"),
-        (ReleaseVerdict::Failing { .. }, Some(cause)) => format!("{id} is failing: {cause}"),
-        (ReleaseVerdict::CannotStart | ReleaseVerdict::Failing { .. }, None) => {
+        (Verdict::CannotStart, Some(cause)) => format!("{id} cannot start: {cause}"),
+        (Verdict::Failing { .. }, Some(cause)) => format!("{id} is failing: {cause}"),
+        (Verdict::CannotStart | Verdict::Failing { .. }, None) => {
             format!("{id} has failed, and has not shown yet that it works again")
         }
     };
@@ -59,9 +59,8 @@ fn for_release(state: &ClusterState, environment: &Environment, now: Millis) -> 
         Some((other, at)) => (Some(at.max(now)), format!("{other} is tried again")),
         None => (None, format!("{id} stays until it recovers or you deploy another release")),
     };
-    let has_failed = |id: &ReleaseId| {
-        matches!(state.verdict(*id), ReleaseVerdict::Failing { .. } | ReleaseVerdict::CannotStart)
-    };
+    let has_failed =
+        |id: &ReleaseId| matches!(state.verdict(*id), Verdict::Failing { .. } | Verdict::CannotStart);
     let hint = environment
         .alternatives()
         .find(|other| has_failed(other) && has_failed(&id))
@@ -93,7 +92,7 @@ fn suggested_rollback(state: &ClusterState, environment: &Environment) -> Option
         })
         // Among the bad releases, prefer one that an operator has rejected. It may well work, and Temps never
         // returns to it automatically.
-        .min_by_key(|(_, release)| (release.verdict.is_bad(), release.verdict != ReleaseVerdict::Rejected))
+        .min_by_key(|(_, release)| (release.verdict.is_bad(), release.verdict != Verdict::Rejected))
         .map(|(id, _)| id)
 }
 

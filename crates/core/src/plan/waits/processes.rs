@@ -3,7 +3,7 @@
 use super::{OVERDUE, wait};
 use crate::model::{
     ClusterState, DesiredState, Environment, Instance, InstanceGroup, Millis, ObservedState, Release,
-    ReleaseId, ReleaseVerdict, WaitSubject,
+    ReleaseId, Verdict, WaitSubject,
 };
 use crate::nodes::assignment::instance_grace_period;
 use crate::nodes::eligibility::{Purpose, Requirements, Unfit};
@@ -78,9 +78,7 @@ pub(in crate::plan) fn add_wait(
         || is_unhealthy
         || present().any(|i| i.is_active() && i.admitted.is_none() && is_repair(i))
             && (is_short || !goal.under_analysis)
-        || present()
-            .filter(is_bad)
-            .any(|i| i.is_active() && state.verdict(i.release) != ReleaseVerdict::Rejected)
+        || present().filter(is_bad).any(|i| i.is_active() && state.verdict(i.release) != Verdict::Rejected)
         || present().any(|i| is_bad(&i)) && since.is_some_and(is_late);
     plan.waits.push(found);
 }

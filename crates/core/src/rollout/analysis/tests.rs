@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Analysis, record};
 use crate::model::{
-    BaselineTraffic, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Excused, Finding,
-    LatencyHistogram, Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats, Verdict,
+    BaselineTraffic, Conclusion, Deployment, DeploymentId, DeploymentKind, EnvironmentId, Excused, Finding,
+    LatencyHistogram, Millis, NodeId, Phase, ReleaseCounts, ReleaseId, RollbackRules, TrafficStats,
     latency_bucket,
 };
 
@@ -68,7 +68,7 @@ impl Scenario {
     fn run_for(&mut self, n: u64, new: &ReleaseCounts, old: &ReleaseCounts) -> Option<u64> {
         (1..=n).find(|_| {
             self.tick(new, old);
-            matches!(self.finding().verdict, Verdict::Failing | Verdict::Slow | Verdict::NotFound)
+            matches!(self.finding().conclusion, Conclusion::Failing | Conclusion::Slow | Conclusion::NotFound)
         })
     }
 
@@ -94,14 +94,14 @@ fn detects_tenfold_but_not_threefold_error_rate() {
     let mut sim = Scenario::with_baseline(counts(10_000, 200, 5));
     assert!(sim.run_for(10, &counts(20, 4, 5), &counts(40, 1, 5)).is_some());
     let finding = sim.finding();
-    assert_eq!(finding.verdict, Verdict::Failing);
+    assert_eq!(finding.conclusion, Conclusion::Failing);
     let message = finding.describe();
     assert!(message.starts_with("error rate 20% ("), "{message}");
     assert!(message.contains("previously 2% ("), "{message}");
 
     let mut sim = Scenario::with_baseline(counts(10_000, 200, 5));
     assert_eq!(sim.run_for(600, &counts(50, 3, 5), &counts(50, 1, 5)), None);
-    assert_eq!(sim.finding().verdict, Verdict::WithinLimit);
+    assert_eq!(sim.finding().conclusion, Conclusion::WithinLimit);
 }
 
 #[test]
@@ -128,14 +128,14 @@ fn detects_missing_pages_above_limit_except_in_rollback() {
 }
 
 #[test]
-fn too_few_requests_give_no_verdict() {
+fn too_few_requests_give_no_conclusion() {
     let mut sim = Scenario::with_baseline(counts(10_000, 0, 5));
     sim.tick(&counts(2, 1, 5), &counts(20, 0, 5));
     for _ in 0..60 {
         sim.tick(&no_traffic(), &counts(20, 0, 5));
     }
     let finding = sim.finding();
-    assert_eq!(finding.verdict, Verdict::TooFewRequests);
+    assert_eq!(finding.conclusion, Conclusion::TooFewRequests);
     assert_eq!(
         finding.describe(),
         "Too few requests to analyze the new release (20 needed, 6 received, 3 failed), so only health checks were used"
@@ -215,7 +215,7 @@ fn ignores_seven_second_error_spike() {
     }
     for _ in 0..30 {
         sim.tick(&counts(50, 0, 5), &no_traffic());
-        assert_ne!(sim.finding().verdict, Verdict::Failing);
+        assert_ne!(sim.finding().conclusion, Conclusion::Failing);
     }
 }
 
@@ -254,9 +254,9 @@ fn slow_start_or_burst_is_reported_without_a_rollback() {
     for per_node in [2, 20] {
         let mut sim = Scenario::with_baseline(counts(1_800, 0, 5));
         assert_eq!(sim.run_before_latency_counts(60, &counts(per_node, 0, 2_500)), None);
-        assert_eq!(sim.finding().verdict, Verdict::Slow);
+        assert_eq!(sim.finding().conclusion, Conclusion::Slow);
         assert_eq!(sim.run_before_latency_counts(600, &counts(2, 0, 5)), None);
-        assert_eq!(sim.finding().verdict, Verdict::WithinLimit);
+        assert_eq!(sim.finding().conclusion, Conclusion::WithinLimit);
     }
 }
 
@@ -305,7 +305,7 @@ fn floor_of_100_percent_disables_error_analysis() {
     let mut sim = Scenario::with_baseline(counts(5_000, 0, 5));
     sim.rules.error_rate_floor = 1_000_000;
     assert_eq!(sim.run_for(60, &counts(50, 50, 5), &no_traffic()), None);
-    assert_eq!(sim.finding().verdict, Verdict::WithinLimit);
+    assert_eq!(sim.finding().conclusion, Conclusion::WithinLimit);
 }
 
 #[test]

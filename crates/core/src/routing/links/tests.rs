@@ -5,7 +5,7 @@ use super::{active_names, check, check_extra_ports, names, resolve, services};
 use crate::model::{
     Artifact, ClusterState, Deployment, DeploymentId, DeploymentKind, Endpoint, Environment, EnvironmentId,
     Instance, InstanceId, NetworkRules, NodeId, ObservedState, OverriddenValues, Phase, ProcessSpec, Project,
-    ProjectId, Release, ReleaseId, ReleaseVerdict, Source, Spec, Variables,
+    ProjectId, Release, ReleaseId, Source, Spec, Variables, Verdict,
 };
 use crate::routing::table::{InternalHostname, internal_host};
 use crate::routing::table_builder::{TableBuilder, routes};
@@ -61,7 +61,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         variables: Variables::new(),
         files: Variables::new(),
         created_at: 0,
-        verdict: ReleaseVerdict::Unproven,
+        verdict: Verdict::Unproven,
         copy_of: None,
         address_digest: None,
     };

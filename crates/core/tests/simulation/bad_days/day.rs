@@ -114,12 +114,12 @@ impl Day {
     }
 
     pub(super) fn send(&mut self, command: Command) -> Result<Resource, Rejection> {
-        let receipt = self.world.write(command.clone());
-        self.note(format!("{command:?}: {:?}", receipt.outcome));
-        if let Outcome::Done(Resource::Deployment(id)) = receipt.outcome {
+        let reply = self.world.write(command.clone());
+        self.note(format!("{command:?}: {:?}", reply.outcome));
+        if let Outcome::Done(Resource::Deployment(id)) = reply.outcome {
             self.oracle.observe_command(&self.world.state, &command, id);
         }
-        if let Err(refusal) = receipt.result() {
+        if let Err(refusal) = reply.result() {
             self.oracle.record(waits::check_refusal(
                 &self.world.state,
                 self.world.now,
@@ -127,7 +127,7 @@ impl Day {
                 &refusal.to_string(),
             ));
         }
-        receipt.result()
+        reply.result()
     }
 
     pub(super) fn deploy(&mut self, spec: Spec, behaviour: Behaviour) -> Option<DeploymentId> {

@@ -1,6 +1,6 @@
 //! Checks that Temps does no harm: a healthy application loses no request, and no rollback undoes a rotation.
 
-use temps_core::model::{Cause, ClusterState, Environment, Instance, Phase, ReleaseId, ReleaseVerdict};
+use temps_core::model::{Cause, ClusterState, Environment, Instance, Phase, ReleaseId, Verdict};
 use temps_core::rollout::strategy::limits;
 use temps_core::version::FORMAT_0_17;
 
@@ -57,7 +57,7 @@ impl Harmlessness {
         // Requests may be cut off when an operator rolls back a release that must stop first, because that rollback
         // is urgent.
         let was_urgent = |i: &Instance| {
-            state.verdict(i.release) == ReleaseVerdict::Rejected
+            state.verdict(i.release) == Verdict::Rejected
                 && state.releases.in_group(environment.id).any(|r| limits(&r.spec, "web").surge == 0)
         };
         if cut.any(|instance| !was_urgent(instance)) {

@@ -1,7 +1,7 @@
 //! Single incidents in which Temps itself could harm an application, or overrule its operator.
 
 use temps_core::command::{Command, SecretsChange};
-use temps_core::model::{DeploymentId, NodeId, Phase, ReleaseId, ReleaseVerdict, RotatedSecrets, Topic};
+use temps_core::model::{DeploymentId, NodeId, Phase, ReleaseId, RotatedSecrets, Topic, Verdict};
 use temps_core::problems::{self, Clocks, Freshness, ProblemKind};
 use temps_core::rollout::caveats::caveats;
 use temps_core::rollout::rollback_target::next_older_target_with;
@@ -151,7 +151,7 @@ fn release_whose_visitors_meet_the_limiter_does_not_succeed() {
     let mut day = Day::with(application(1));
     let second = day.deploy_until(Behaviour::Overloaded, Phase::Succeeded);
     assert_eq!(day.phase(second), Phase::Failed, "{}", day.timeline());
-    assert_ne!(day.state().verdict(ReleaseId(2)), ReleaseVerdict::Good);
+    assert_ne!(day.state().verdict(ReleaseId(2)), Verdict::Good);
     let caveats = caveats(day.state(), &day.state().deployments[&second]);
     assert!(caveats.iter().any(|caveat| caveat.contains("`concurrency`")), "{caveats:?}");
 }

@@ -1,6 +1,6 @@
 //! Single incidents in which the wrong release could end up serving.
 
-use temps_core::model::{CanaryStep, DeploymentId, Phase, ReleaseId, ReleaseVerdict, Spec, Strategy, Topic};
+use temps_core::model::{CanaryStep, DeploymentId, Phase, ReleaseId, Spec, Strategy, Topic, Verdict};
 use temps_core::version::FORMAT_0_16;
 use temps_core::waits::WayOut;
 
@@ -135,7 +135,7 @@ fn bad_push_keeps_an_unproven_release_that_has_served_well() {
         let bad = day.deploy_until(defect, Phase::Watching);
         assert_eq!(day.phase(bad), Phase::Watching, "r2 must no longer run");
         day.run_until(|day| day.phase(bad) >= Phase::Reverting);
-        assert_eq!(day.state().releases[&ReleaseId(2)].verdict, ReleaseVerdict::Unproven);
+        assert_eq!(day.state().releases[&ReleaseId(2)].verdict, Verdict::Unproven);
         day.assert_says("Rolling back to r2");
         day.change_behaviour(ReleaseId(2), later_behaviour);
         day.assert_ends_with(expected);
@@ -337,7 +337,7 @@ fn deployments_in_flight_end_rightly_when_verdicts_are_introduced() {
         assert_eq!(day.phase(second), phase);
         day.world.log_format = FORMAT_0_16;
         day.assert_ends_with(expected);
-        assert_eq!(day.state().verdict(ReleaseId(expected)), ReleaseVerdict::Good);
+        assert_eq!(day.state().verdict(ReleaseId(expected)), Verdict::Good);
     }
 }
 

@@ -10,9 +10,9 @@ use temps_core::command::{
 use temps_core::model::{
     AddressMethod, BackupPlace, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, ErrorLines, EventId,
     Exit, FailingTask, Grant, InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase,
-    ProblemNotice, ProblemRecord, Ratio, Receiver, Redacted, ReleaseCounts, ReleaseId, ReleaseVerdict, Role,
-    SessionId, Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic,
-    TrafficStats, UnsavedData, UnsavedKind, UserId, Value, VolumeId, WaitRecord, WaitSubject,
+    ProblemNotice, ProblemRecord, Ratio, Receiver, Redacted, ReleaseCounts, ReleaseId, Role, SessionId,
+    Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic, TrafficStats,
+    UnsavedData, UnsavedKind, UserId, Value, Verdict, VolumeId, WaitRecord, WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -280,8 +280,8 @@ fn random_action(rng: &mut StdRng) -> Action {
     let (deployment, instance) = (DeploymentId(random_number(rng)), InstanceId(random_number(rng)));
     match rng.random_range(0..15) {
         12 => {
-            let verdict = [ReleaseVerdict::Good, ReleaseVerdict::Failing { severity: rng.random() }]
-                [rng.random_range(0..2)];
+            let verdict =
+                [Verdict::Good, Verdict::Failing { severity: rng.random() }][rng.random_range(0..2)];
             Action::Judge { release: ReleaseId(random_number(rng)), verdict, cause: None }
         }
         13 => Action::Retarget {

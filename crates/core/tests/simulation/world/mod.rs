@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use temps_core::apply::apply;
-use temps_core::command::{Command, Entry, LOG_FORMAT, NewNode, Outcome, Receipt, Rejection};
+use temps_core::command::{Command, Entry, LOG_FORMAT, NewNode, Outcome, Rejection, Reply};
 use temps_core::invariants;
 use temps_core::model::{
     Artifact, ArtifactKind, ClusterState, DesiredState, Health, Millis, NodeId, NodeStatus, Phase,
@@ -124,8 +124,8 @@ impl World {
 
     /// Removes a node, if allowed, and adds a new one in its place.
     pub(crate) fn replace_node(&mut self, node: NodeId) {
-        let receipt = self.write(Command::RemoveNode { node, force: false });
-        if matches!(receipt.outcome, Outcome::Done(_)) {
+        let reply = self.write(Command::RemoveNode { node, force: false });
+        if matches!(reply.outcome, Outcome::Done(_)) {
             self.nodes.remove(&node);
             self.join_node();
             self.replaced_nodes += 1;
@@ -138,7 +138,7 @@ impl World {
     }
 
     /// Appends one entry to the log and applies it.
-    pub(crate) fn write(&mut self, command: Command) -> Receipt {
+    pub(crate) fn write(&mut self, command: Command) -> Reply {
         let entry = Entry {
             version: self.log_format,
             clock: self.now,
@@ -148,7 +148,7 @@ impl World {
             command,
         };
         let state_before = self.state.clone();
-        let receipt = apply(&mut self.state, state_before.index + 1, &entry);
+        let reply = apply(&mut self.state, state_before.index + 1, &entry);
         let check = || {
             invariants::check(&self.state)?;
             invariants::check_transition(&state_before, &self.state)?;
@@ -159,7 +159,7 @@ impl World {
         {
             panic!("at {} ms, entry {}: {violation}\nafter {entry:#?}", self.now, self.state.index);
         }
-        if matches!(receipt.outcome, Outcome::Rejected(_)) {
+        if matches!(reply.outcome, Outcome::Rejected(_)) {
             let mut expected = state_before;
             expected.index = self.state.index;
             expected.clock = self.state.clock;
@@ -172,7 +172,7 @@ impl World {
             assert_eq!(self.table_builder.build(&self.state), routes(&self.state, NodeId(1)));
         }
         self.log.push(entry);
-        receipt
+        reply
     }
 
     /// Switches all nodes to the container runtime, so every deployment builds an image.
@@ -209,7 +209,7 @@ impl World {
         }
     }
 
-    pub(crate) fn deploy(&mut self, spec: Spec, behaviour: Behaviour) -> Receipt {
+    pub(crate) fn deploy(&mut self, spec: Spec, behaviour: Behaviour) -> Reply {
         let source = self.new_source(behaviour);
         self.write(Command::Deploy {
             project: self.project.clone(),
@@ -229,8 +229,8 @@ impl World {
         let arrived_commands: Vec<Command> =
             self.pending_proposals.extract_if(.., |(at, _)| *at <= self.now).map(|(_, c)| c).collect();
         for command in arrived_commands {
-            let receipt = self.write(command);
-            if matches!(receipt.outcome, Outcome::Rejected(Rejection::Stale { .. })) {
+            let reply = self.write(command);
+            if matches!(reply.outcome, Outcome::Rejected(Rejection::Stale { .. })) {
                 self.stale_plans += 1;
             }
         }

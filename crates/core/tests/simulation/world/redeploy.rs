@@ -44,8 +44,8 @@ impl World {
         let ids: Vec<DeploymentId> = self.state.deployments.keys().copied().collect();
         if !ids.is_empty() {
             let deployment = ids[self.rng.random_range(0..ids.len())];
-            let receipt = self.write(Command::Redeploy { deployment, no_rollback: false, basis: None });
-            self.redeployments += u64::from(receipt.result().is_ok());
+            let reply = self.write(Command::Redeploy { deployment, no_rollback: false, basis: None });
+            self.redeployments += u64::from(reply.result().is_ok());
         }
     }
 

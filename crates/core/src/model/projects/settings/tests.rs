@@ -1,5 +1,5 @@
 use super::{Kind, Setting, Settings, SettingsChanged, Value};
-use crate::model::{CanaryStep, Release, ReleaseId, ReleaseVerdict, Source, Spec, Strategy};
+use crate::model::{CanaryStep, Release, ReleaseId, Source, Spec, Strategy, Verdict};
 
 fn settings(pairs: &[(&str, &str)]) -> Settings {
     let parse_pair = |(key, text): &(&str, &str)| {
@@ -21,7 +21,7 @@ fn release(settings: &Settings, file_spec: &Spec) -> Release {
         variables: Default::default(),
         files: Default::default(),
         created_at: 0,
-        verdict: ReleaseVerdict::Unproven,
+        verdict: Verdict::Unproven,
         copy_of: None,
         address_digest: None,
     }

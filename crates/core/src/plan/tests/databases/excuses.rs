@@ -3,7 +3,7 @@
 use crate::command::Observation;
 use crate::model::{
     BaselineTraffic, CopyId, Deployment, DeploymentId, ErrorLines, InstanceId, LatencyHistogram, Millis,
-    NodeId, Phase, ProcessSpec, ReleaseCounts, ReleaseId, ReleaseVerdict, Spec, TrafficStats, latency_bucket,
+    NodeId, Phase, ProcessSpec, ReleaseCounts, ReleaseId, Spec, TrafficStats, Verdict, latency_bucket,
 };
 use crate::plan::tests::prepare::build_source;
 use crate::plan::tests::{Cluster, web_spec};
@@ -59,7 +59,7 @@ impl Site {
         &self.cluster.state.deployments[&self.id]
     }
 
-    fn verdict(&self) -> ReleaseVerdict {
+    fn verdict(&self) -> Verdict {
         self.cluster.state.verdict(self.deployment().to)
     }
 
@@ -107,7 +107,7 @@ fn evidence_from_before_a_failover_stays() {
         site.serve(5, &responses(20, 2_500));
         site.cluster.advance(90_000);
         assert_eq!(site.deployment().phase == Phase::RolledBack, is_caught, "format {format}");
-        assert_eq!(site.verdict() == ReleaseVerdict::Good, !is_caught, "format {format}");
+        assert_eq!(site.verdict() == Verdict::Good, !is_caught, "format {format}");
     }
 }
 
@@ -129,10 +129,10 @@ fn deployment_waits_for_a_whole_watch_period_without_an_excuse() {
         site.serve(55, &errors(0));
         site.fail_over();
         site.serve(34, &errors(0));
-        assert_eq!((site.deployment().phase, site.verdict()), (phase, ReleaseVerdict::Unproven));
+        assert_eq!((site.deployment().phase, site.verdict()), (phase, Verdict::Unproven));
         site.serve(2, &errors(0));
         assert_eq!(site.deployment().phase, Phase::Succeeded);
-        assert_eq!(site.verdict() == ReleaseVerdict::Good, format == FORMAT_0_18);
+        assert_eq!(site.verdict() == Verdict::Good, format == FORMAT_0_18);
     }
 }
 
@@ -154,7 +154,7 @@ fn failures_before_a_failover_is_noticed_do_not_count() {
             assert!(!site.verdict().is_bad(), "on probation: {is_on_probation}");
         }
         site.serve(50, &errors(0));
-        assert_eq!(site.verdict(), ReleaseVerdict::Good, "on probation: {is_on_probation}");
+        assert_eq!(site.verdict(), Verdict::Good, "on probation: {is_on_probation}");
     }
 }
 
@@ -184,9 +184,9 @@ fn probation_takes_over_if_failovers_do_not_end() {
         site.fail_over();
         site.cluster.advance(15_000);
     }
-    assert_eq!((site.deployment().phase, site.verdict()), (Phase::Succeeded, ReleaseVerdict::Unproven));
+    assert_eq!((site.deployment().phase, site.verdict()), (Phase::Succeeded, Verdict::Unproven));
     site.cluster.advance(70_000);
-    assert_eq!(site.verdict(), ReleaseVerdict::Good);
+    assert_eq!(site.verdict(), Verdict::Good);
 }
 
 #[test]

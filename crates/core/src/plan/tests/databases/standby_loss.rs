@@ -2,8 +2,8 @@
 
 use crate::command::Observation;
 use crate::model::{
-    BaselineTraffic, DeploymentId, NodeId, ObservedState, Phase, ReleaseCounts, ReleaseId, ReleaseVerdict,
-    Spec, Traffic, TrafficStats,
+    BaselineTraffic, DeploymentId, NodeId, ObservedState, Phase, ReleaseCounts, ReleaseId, Spec, Traffic,
+    TrafficStats, Verdict,
 };
 use crate::plan::tests::prepare::build_source;
 use crate::plan::tests::{Cluster, web_spec};
@@ -86,7 +86,7 @@ fn traffic(release: ReleaseId, requests: u64, errors: u64) -> TrafficStats {
 
 /// Loses the synchronous standby, which another replaces at once. All requests then fail for `outage` seconds, and
 /// succeed afterwards. Returns the second in which the release is replaced, or its verdict after five minutes.
-fn serve_after_outage(outage: u64) -> Result<ReleaseVerdict, u64> {
+fn serve_after_outage(outage: u64) -> Result<Verdict, u64> {
     let (mut cluster, id, _) = watching(web_spec(3));
     let deployment = &cluster.state.deployments[&id];
     let (environment, release) = (deployment.environment, deployment.to);
@@ -109,7 +109,7 @@ fn serve_after_outage(outage: u64) -> Result<ReleaseVerdict, u64> {
 
 #[test]
 fn release_stays_if_its_requests_fail_only_until_the_database_has_recovered() {
-    assert_eq!(serve_after_outage(16), Ok(ReleaseVerdict::Good));
+    assert_eq!(serve_after_outage(16), Ok(Verdict::Good));
 }
 
 #[test]

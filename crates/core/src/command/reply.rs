@@ -6,7 +6,7 @@ use crate::model::{DeploymentId, Index, NodeId, ProjectId, SessionId, TokenId, U
 
 /// The result of applying a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receipt {
+pub struct Reply {
     /// Log index at which the command was applied.
     pub index: Index,
     pub outcome: Outcome,
@@ -108,7 +108,7 @@ impl Rejection {
     }
 }
 
-impl Receipt {
+impl Reply {
     /// Returns the resource that the command created or matched.
     ///
     /// # Errors
