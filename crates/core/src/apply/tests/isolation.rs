@@ -3,13 +3,13 @@
 use super::previews::{connect_command, deploy_preview};
 use super::{Cluster, deploy, rollback, spec};
 use crate::apply::apply;
-use crate::command::{Command, Entry, Lifecycle, NewSecret, NewToken, Resource, SecretsChange};
+use crate::command::{Command, Entry, LOG_FORMAT, Lifecycle, NewSecret, NewToken, Resource, SecretsChange};
 use crate::model::{BuildOptions, Grant, NodeId, Redacted, Role, RuntimeKind, SecretForm, Source};
 use crate::version::FORMAT_0_17;
 
 /// Applies a command as `actor`, in the cluster's log format.
 pub(super) fn propose(cluster: &mut Cluster, actor: &str, command: Command) -> Result<Resource, String> {
-    let version = if matches!(command, Command::Upgrade) { FORMAT_0_17 } else { cluster.state.version };
+    let version = if matches!(command, Command::Upgrade) { LOG_FORMAT } else { cluster.state.version };
     let (clock, key) = (cluster.clock, Some(format!("key-{}", cluster.state.index)));
     let entry = Entry { version, clock, wall_time: clock, key, actor: actor.to_owned(), command };
     let index = cluster.state.index + 1;
