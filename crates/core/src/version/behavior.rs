@@ -53,8 +53,6 @@ questions! {
         has_unique_labels,
         /// A domain may begin with `*.`.
         has_wildcard_domains,
-        /// An uploaded certificate belongs to an environment.
-        has_certificate_owners,
         /// A process may be scaled to zero instances.
         scales_to_zero,
         /// A notification is sent when a newer deployment supersedes an unfinished one.
@@ -63,37 +61,15 @@ questions! {
         drops_moved_domains,
     }
 
-    SECRETS_FORMAT {
-        /// A release records the commit that it was built from.
-        records_commits,
-        /// Nodes encrypt their copy of the log.
-        encrypts_storage,
-    }
-
-    PREVIEWS_FORMAT {
-        /// A deployment's notification has the application's URL.
-        has_notification_urls,
-    }
-
-    NETWORK_FORMAT {
-        /// Nodes report their CPU architecture.
-        has_architectures,
-    }
-
     COMPACT_FORMAT {
         /// A finished deployment stores only its total request counts, instead of the counts of each node.
         compacts_traffic,
-        /// Snapshots are compressed.
-        compresses_snapshots,
     }
 
     ISOLATION_FORMAT {
         /// Only versions after 0.7 write this format, so the defaults of 0.7 no longer apply to every
         /// environment.
         is_newer_than_0_7,
-        /// The state hash excludes the human-readable messages that `apply` writes, so their wording may
-        /// change.
-        allows_new_wording,
         /// Using a host name that another project already uses requires the deployer role in that project.
         protects_shared_hosts,
         /// A preview cannot take over an existing environment.
@@ -116,8 +92,6 @@ questions! {
         /// Nodes report their memory, their reachability and their hung instances. A node can be marked as
         /// degraded, unreachable or stable.
         tracks_node_health,
-        /// A node can be drained for a reboot or a shutdown.
-        has_reboots,
         /// Instances move to even out the load of nodes.
         rebalances,
         /// Outages, OOM kills and requests that reached no instance are recorded and reported.
@@ -128,10 +102,6 @@ questions! {
     }
 
     REFS_FORMAT {
-        /// Projects remember the refs that were pushed to them.
-        records_pushed_refs,
-        /// A connected repository records each of its problems.
-        records_repository_problems,
         /// Reconnecting a Git repository keeps the record of processed commits, and the commit statuses that
         /// have not been sent yet.
         keeps_repository_on_reconnect,
@@ -154,21 +124,11 @@ questions! {
     TIMINGS_FORMAT {
         /// Deployments record the duration of each stage.
         records_timings,
-        /// The first instance starts while its image is being stored.
-        starts_early,
-        /// Nodes write version 2 of image manifests, which stores a layer's tar headers separately from its
-        /// file contents.
-        splits_image_headers,
     }
 
     VOLUMES_FORMAT {
         /// Volumes have records, backups, restores and moves.
         has_volume_records,
-    }
-
-    DATABASES_FORMAT {
-        /// The cluster can run managed databases.
-        has_databases,
     }
 
     FORMAT_0_16 {
@@ -180,8 +140,6 @@ questions! {
         is_newer_than_0_15,
         /// Projects and environments record the format in which they were created.
         records_creation_format,
-        /// A release can store the settings against overload, such as `buffer_uploads` and `concurrency`.
-        has_overload_settings,
         /// `apply` enforces the limits on an environment's instance count and on the total size of its
         /// settings.
         limits_growth,
@@ -217,11 +175,6 @@ questions! {
         /// Before a deployment ends, it collects the final request counts from every edge proxy. It also
         /// records the nodes whose counts are missing.
         has_final_reports,
-        /// Edge proxies count requests that got no response, that were rejected for overload, or whose
-        /// failure is not blamed on the release. They also report when requests keep failing.
-        counts_unanswered_requests,
-        /// Nodes report how many error lines each worker instance has logged.
-        counts_error_lines,
         /// Failures during the failover of a linked database do not count against a release.
         excuses_failovers,
         /// A release command is first tried on a copy of the database, and is then monitored while it runs on
@@ -234,8 +187,6 @@ questions! {
         has_cluster_domain_changes,
         /// The wildcard certificate for the cluster's domain is retained even if no application uses it.
         keeps_cluster_wildcard,
-        /// Nodes report the size of their disk.
-        reports_disk_size,
         /// A node can be drained only if another node has the CPU architecture that its instances' images
         /// need.
         checks_architecture_in_drains,
@@ -273,23 +224,14 @@ questions! {
         records_token_creators,
         /// The audit entry of a cluster upgrade names the new log format.
         audits_format_switches,
-        /// The state records the cluster's current problems and each node's failing background tasks, so that
-        /// they can be reported.
-        records_problems,
         /// A deployment records when its image was first built.
         records_image_age,
-        /// A failed build has a field that says whether the build ran out of memory.
-        reports_builds_out_of_memory,
-        /// `temps run` can use the release of a given deployment.
-        runs_commands_in_deployments,
         /// Promoting a fully rolled-out deployment accepts its release, and ends the monitoring (the watch
         /// period or the probation) early.
         promotes_watched_releases,
         /// A rollback can keep the current values of rotated secrets, instead of restoring the old values.
         /// This is the default in new environments.
         keeps_rotated_secrets,
-        /// The HTTP status of a release's home page is recorded.
-        checks_home_pages,
         /// The traffic analysis of a release records the start time of its newest sample of requests.
         records_sample_times,
         /// A draining instance gets enough time for the long requests that its configuration declares, and
@@ -299,8 +241,6 @@ questions! {
         /// If a release command times out, its database sessions are terminated. The database primary's
         /// report on those sessions is stored with the deployment.
         closes_timed_out_commands,
-        /// A deployment triggers an early retry of the failed certificate orders for its host names.
-        retries_certificates_early,
         /// An expired certificate is kept while one of its host names has no other certificate.
         keeps_expired_certificates,
         /// An ACME certificate that is in use but is not being renewed gets an expiry warning.
@@ -308,17 +248,11 @@ questions! {
         /// Projects and connected Git repositories may have more branches and tags, and old ones are
         /// archived.
         has_higher_ref_limits,
-        /// A connected repository records when its access token expires.
-        records_forge_token_expiry,
         /// A job's history retains each failed run that a notification refers to.
         keeps_reported_runs,
         /// The state has timestamps for when a backup destination began to lack an image, when all
         /// images were last saved there, and when a database's backups moved to another destination.
         tracks_backup_progress,
-        /// A backup destination records which Temps installation package is stored there.
-        records_saved_packages,
-        /// A backup task can apply the retention rules without making a backup.
-        prunes_without_backup,
         /// A new database may reuse the image of another database.
         shares_database_images,
         /// A database records its engine and Debian versions. Its containers report the revision of the
