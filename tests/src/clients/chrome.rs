@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use fantoccini::elements::Element;
+use fantoccini::error::CmdError;
 use fantoccini::wd::{Capabilities, WebDriverCompatibleCommand, WindowHandle};
 use fantoccini::{Client, ClientBuilder, Locator};
 use http::Method;
@@ -192,10 +194,7 @@ impl Chrome {
     /// # Errors
     /// Fails if no element matches.
     pub fn text(&self, selector: &str) -> Result<String> {
-        self.runtime.block_on(async {
-            let element = self.client.find(Locator::Css(selector)).await?;
-            Ok(element.text().await?)
-        })
+        self.with_element(selector, async |element| element.text().await)
     }
 
     /// Waits until the visible text of an element contains `expected`.
@@ -216,10 +215,7 @@ impl Chrome {
     /// # Errors
     /// Fails if no element matches.
     pub fn fill_input(&self, selector: &str, text: &str) -> Result {
-        self.runtime.block_on(async {
-            self.client.find(Locator::Css(selector)).await.context(selector)?.send_keys(text).await?;
-            Ok(())
-        })
+        self.with_element(selector, async |element| element.send_keys(text).await)
     }
 
     /// Clicks the first element that matches `selector`.
@@ -227,9 +223,23 @@ impl Chrome {
     /// # Errors
     /// Fails if no element matches.
     pub fn click(&self, selector: &str) -> Result {
+        self.with_element(selector, async |element| element.click().await)
+    }
+
+    /// Acts on the first element that matches `selector`. If a live update replaces the element after it was
+    /// found, nothing has reached the page, and the action goes to the replacement.
+    fn with_element<T>(
+        &self,
+        selector: &str,
+        action: impl AsyncFn(Element) -> std::result::Result<T, CmdError>,
+    ) -> Result<T> {
         self.runtime.block_on(async {
-            self.client.find(Locator::Css(selector)).await.context(selector)?.click().await?;
-            Ok(())
+            loop {
+                match action(self.client.find(Locator::Css(selector)).await.context(selector)?).await {
+                    Err(error) if error.is_stale_element_reference() => {}
+                    result => return Ok(result?),
+                }
+            }
         })
     }
 
