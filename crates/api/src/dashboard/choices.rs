@@ -1,15 +1,17 @@
 //! The things that exist, as options of a form. Each list has only what the user may change.
 
+use serde::Deserialize;
 use temps_core::model::Role;
 use temps_wire::proto::{ListDatabasesRequest, ListProjectsRequest, StatusRequest};
 
 use super::forms::Text;
 use super::session::Session;
+use super::tabs::Tabs;
 use crate::operations::Operations;
 use crate::result::ApiResult;
 
-/// An environment of a project, as the value of a field.
-#[derive(Clone)]
+/// An environment of a project, as the value of a field or the parameters of a path.
+#[derive(Clone, Deserialize)]
 pub(super) struct Target {
     pub(super) project: String,
     pub(super) environment: String,
@@ -18,6 +20,10 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn new(project: &str, environment: &str) -> Self {
         Self { project: project.to_owned(), environment: environment.to_owned() }
+    }
+
+    pub(super) fn tabs(&self, selected: &'static str) -> Tabs {
+        Tabs::new(&self.project, &self.environment, selected)
     }
 
     /// Returns the path of the environment's overview page.
@@ -50,19 +56,14 @@ pub(super) type Options = Vec<(String, String)>;
 
 /// Returns the projects to which the user may deploy.
 pub(super) async fn projects(session: &Session) -> ApiResult<Options> {
-    let response =
-        Operations::list_projects(&session.context, session.caller.clone(), ListProjectsRequest {});
-    let names = response.await?.names.into_iter();
+    let names = session.call(Operations::list_projects, ListProjectsRequest {}).await?.names.into_iter();
     let may_deploy = |name: &String| session.caller.grant.project_role(name) >= Some(Role::Deployer);
     Ok(names.filter(may_deploy).map(|name| (name.clone(), name)).collect())
 }
 
 /// Returns those of [`projects`] that are not managed databases.
 pub(super) async fn applications(session: &Session) -> ApiResult<Options> {
-    let databases =
-        Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {})
-            .await?
-            .databases;
+    let databases = session.call(Operations::list_databases, ListDatabasesRequest {}).await?.databases;
     let mut projects = projects(session).await?;
     projects.retain(|(name, _)| databases.iter().all(|database| database.name != *name));
     Ok(projects)
@@ -70,8 +71,7 @@ pub(super) async fn applications(session: &Session) -> ApiResult<Options> {
 
 /// Returns the environments of the applications. A project that has none yet offers its production environment.
 pub(super) async fn environments(session: &Session) -> ApiResult<Options> {
-    let status =
-        Operations::status(&session.context, session.caller.clone(), StatusRequest::default()).await?;
+    let status = session.call(Operations::status, StatusRequest::default()).await?;
     let mut targets = Vec::new();
     for (project, _) in applications(session).await? {
         let own = status.environments.iter().filter(|env| env.project == project);

@@ -68,7 +68,7 @@ impl DeployImage {
         // Nothing is pulled for a user who could not deploy it.
         context.authorize(&session.caller, Role::Deployer, Scope::Project(&project), "deploying")?;
         let request = ResolveImageRequest { reference: self.image.clone() };
-        let image = Operations::resolve_image(context, session.caller.clone(), request).await?;
+        let image = session.call(Operations::resolve_image, request).await?;
         // As with `temps deploy --image` in a directory without temps.toml, only a new environment gets these settings.
         let mut defaults = ProjectFile::default();
         defaults.apply_overload_defaults();
@@ -95,8 +95,7 @@ impl Action for DeployImage {
             return Err(Refusal::of_field("project", message));
         }
         let (request, image) = self.request(session).await?;
-        let comparison =
-            Operations::compare_deploy(&session.context, session.caller.clone(), request).await?;
+        let comparison = session.call(Operations::compare_deploy, request).await?;
         let mut question = Question::new(format!("Deploy {} to {target}", self.image))
             .detail(format!("The ID of the image starts with {:.19}.", image.id));
         if !image.warning.is_empty() {
@@ -111,7 +110,7 @@ impl Action for DeployImage {
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
         let request =
             DeployRequest { accept: answer.accept, seen: answer.seen, ..self.request(session).await?.0 };
-        let accepted = Operations::deploy(&session.context, session.caller.clone(), request).await?;
+        let accepted = session.call(Operations::deploy, request).await?;
         Ok(started(&accepted, &format!("run {} in {}", self.image, self.target()?)))
     }
 }

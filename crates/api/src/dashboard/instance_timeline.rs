@@ -38,15 +38,8 @@ pub(super) struct Segment {
     pub(super) to: u64,
     pub(super) activity: Activity,
     pub(super) checks: u32,
-    end_reason: EndReason,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum EndReason {
-    /// The instance moved to another activity, or no later events are known.
-    Transition,
-    /// The node was lost, so the instance's later state is unknown.
-    NodeLost,
+    /// Whether the segment ends because the node was lost, so that the instance's later state is unknown.
+    ends_with_lost_node: bool,
 }
 
 impl Segment {
@@ -65,10 +58,7 @@ impl Segment {
             1 => ", 1 health check".to_owned(),
             n => format!(", {n} health checks"),
         };
-        let suffix = match self.end_reason {
-            EndReason::Transition => "",
-            EndReason::NodeLost => ", when its node was lost",
-        };
+        let suffix = if self.ends_with_lost_node { ", when its node was lost" } else { "" };
         format!(
             "{} from {} to {}{checks_text}{suffix}",
             self.activity.label(),
@@ -172,7 +162,7 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
                     to: event.wall_ms.max(from),
                     activity,
                     checks: 0,
-                    end_reason: EndReason::NodeLost,
+                    ends_with_lost_node: true,
                 });
                 activity_to_resume = Some(segment.as_ref().map(|segment| segment.activity));
                 segments.extend(segment);
@@ -216,20 +206,14 @@ fn build_segments(events: &[&Event], (start, until): (u64, u64), checks: u32) ->
                 to: event.wall_ms.max(from),
                 activity,
                 checks: event.attempts.unwrap_or(default_checks),
-                end_reason: EndReason::Transition,
+                ends_with_lost_node: false,
             });
         }
         open_segment = next_activity.map(|activity| (event.wall_ms, activity));
     }
     segments.extend(open_segment.map(|(from, activity)| {
-        let check_count = if activity == Activity::Starting { checks } else { 0 };
-        Segment {
-            from,
-            to: until.max(from),
-            activity,
-            checks: check_count,
-            end_reason: EndReason::Transition,
-        }
+        let checks = if activity == Activity::Starting { checks } else { 0 };
+        Segment { from, to: until.max(from), activity, checks, ends_with_lost_node: false }
     }));
     segments
 }

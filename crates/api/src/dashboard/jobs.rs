@@ -31,11 +31,8 @@ struct JobsPage {
     jobs: Vec<Job>,
 }
 
-pub(super) async fn list_page(
-    Path((project, environment)): Path<(String, String)>,
-    session: Session,
-) -> PageResult {
-    let (tabs, target) = (Tabs::new(&project, &environment, "jobs"), Target::new(&project, &environment));
+pub(super) async fn list_page(Path(target): Path<Target>, session: Session) -> PageResult {
+    let tabs = target.tabs("jobs");
     let (env, exists) = load_environment(&session, &tabs).await?;
     let jobs = if exists { list(&session, &target).await? } else { Vec::new() };
     render(&JobsPage { layout: Layout::new(&session, "/").await, env, tabs, target, jobs })
@@ -60,7 +57,7 @@ impl Action for RunJob {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = request(&self.target, &self.job);
-        let run = Operations::run_job(&session.context, session.caller.clone(), request).await?.run;
+        let run = session.call(Operations::run_job, request).await?.run;
         Ok(Done::new(format!("Run {run} of the job {} of {} is queued.", self.job, self.target)))
     }
 }
@@ -84,7 +81,7 @@ impl Action for CancelJob {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = request(&self.target, &self.job);
-        let changed = Operations::cancel_job(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::cancel_job, request).await?;
         Ok(Done::unless(changed.no_change, format!("Cancelled run {}.", self.subject())))
     }
 }
@@ -105,7 +102,7 @@ form! {
 impl Action for PauseJob {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = request(&self.target, &self.job);
-        let changed = Operations::pause_job(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::pause_job, request).await?;
         Ok(Done::unless(changed.no_change, format!("The job {} of {} is paused.", self.job, self.target)))
     }
 }
@@ -120,7 +117,7 @@ form! {
 impl Action for ResumeJob {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = request(&self.target, &self.job);
-        let changed = Operations::resume_job(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::resume_job, request).await?;
         Ok(Done::unless(changed.no_change, format!("The job {} of {} is resumed.", self.job, self.target)))
     }
 }
@@ -139,7 +136,7 @@ fn request(target: &Target, job: &str) -> JobRequest {
 async fn list(session: &Session, target: &Target) -> ApiResult<Vec<Job>> {
     let Target { project, environment } = target.clone();
     let request = ListJobsRequest { project, environment };
-    Ok(Operations::list_jobs(&session.context, session.caller.clone(), request).await?.jobs)
+    Ok(session.call(Operations::list_jobs, request).await?.jobs)
 }
 
 async fn find(session: &Session, target: &Target, name: &str) -> Result<Job, Refusal> {

@@ -110,27 +110,22 @@ impl Layout {
         self.forms.refused.is_some() || self.notice.as_ref().is_some_and(|notice| notice.is_refusal)
     }
 
-    fn visible_pages<const N: usize>(
+    fn visible_pages(
         &self,
-        pages: [(&'static str, &'static str, Option<Role>); N],
+        pages: &[(&'static str, &'static str, Option<Role>)],
     ) -> impl Iterator<Item = (&'static str, &'static str)> {
-        let is_visible = |min_role: Option<Role>| {
-            min_role.is_none_or(|min_role| self.grant.global_role() >= Some(min_role))
-        };
-        pages
-            .into_iter()
-            .filter(move |(.., min_role)| is_visible(*min_role))
-            .map(|(path, name, _)| (path, name))
+        let visible = pages.iter().filter(|(.., min_role)| self.grant.global_role() >= *min_role);
+        visible.map(|(path, name, _)| (*path, *name))
     }
 
     pub(super) fn nav_pages(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
-        self.visible_pages(NAV_PAGES)
+        self.visible_pages(&NAV_PAGES)
     }
 
     /// Returns the admin tabs. Empty unless an admin page is shown.
     pub(super) fn admin_tabs(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let on_admin_page = self.is_admin_page();
-        self.visible_pages(ADMIN_PAGES).filter(move |_| on_admin_page)
+        self.visible_pages(&ADMIN_PAGES).filter(move |_| on_admin_page)
     }
 
     fn is_admin_page(&self) -> bool {

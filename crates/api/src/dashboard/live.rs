@@ -50,9 +50,7 @@ pub(super) async fn stream_changes(
     // Signing out closes the stream, and the browser then gets the sign-in page.
     let events = context.stream_while_authorized(&session.caller, events);
     let events = events.filter_map(|event| async { event.ok().map(Ok::<_, Infallible>) });
-    let mut response = Sse::new(events).into_response();
-    response.headers_mut().insert("x-accel-buffering", http::HeaderValue::from_static("no"));
-    response
+    ([("x-accel-buffering", "no")], Sse::new(events)).into_response()
 }
 
 /// The event stream of one page.

@@ -51,17 +51,7 @@ pub(super) fn format_percent(hundredths: u64) -> String {
 
 /// Escapes text for use in markup or in a double-quoted attribute.
 pub(super) fn escape_html(text: &str) -> String {
-    let mut escaped_text = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped_text.push_str("&amp;"),
-            '<' => escaped_text.push_str("&lt;"),
-            '>' => escaped_text.push_str("&gt;"),
-            '"' => escaped_text.push_str("&quot;"),
-            c => escaped_text.push(c),
-        }
-    }
-    escaped_text
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// A timestamp and a value in thousandths.
@@ -175,15 +165,9 @@ impl Plot {
 /// Rounds up to the next value in the series 1, 2, 4, 6, 10, 20, ..., so that the axis midpoint is also a
 /// round number.
 fn round_axis_max(max_value: u64) -> u64 {
-    let mut magnitude: u64 = 1;
-    while max_value / magnitude >= 10 {
-        magnitude *= 10;
-    }
-    [1, 2, 4, 6, 10]
-        .map(|n: u64| n.saturating_mul(magnitude))
-        .into_iter()
-        .find(|candidate| *candidate >= max_value)
-        .unwrap_or(max_value)
+    let magnitude = 10_u64.pow(max_value.max(1).ilog10());
+    let candidates = [1, 2, 4, 6, 10].map(|n| magnitude.saturating_mul(n));
+    candidates.into_iter().find(|candidate| *candidate >= max_value).unwrap_or(max_value)
 }
 
 #[cfg(test)]

@@ -31,8 +31,7 @@ impl Action for CreateProject {
         };
         let environment = self.environment.unwrap_or_default();
         let request = CreateEnvironmentRequest { project: self.project, environment, declared: None };
-        let response =
-            Operations::create_environment(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::create_environment, request).await?;
         let text = match response.no_change {
             true => format!("Nothing was changed: the {subject} already exists."),
             false => format!("The {subject} was created."),

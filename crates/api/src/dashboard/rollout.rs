@@ -2,13 +2,13 @@
 
 use temps_core::model::EventType;
 use temps_core::text;
-use temps_wire::proto::{Deployment, Event, GetHistoryResponse, HistoryPoint, Instance};
+use temps_wire::proto::{Deployment, Event, GetHistoryResponse, Instance};
 use temps_wire::states::InstanceState;
 use temps_wire::wording::responses::failed_share;
 
 use super::canvas::{Canvas, DataTable, Label, Lane, Marker, Readout, TimeAxis};
 use super::format;
-use super::instance_timeline::{Activity, InstanceTimeline, build_timelines};
+use super::instance_timeline::{Activity, InstanceTimeline, Segment, build_timelines};
 use super::plot::{Span, escape_html, format_percent};
 use super::traffic_lanes::{ReleaseTraffic, format_offset};
 
@@ -256,16 +256,33 @@ impl Rollout<'_> {
         (text, readout.value)
     }
 
-    fn release_name(&self, timeline: &InstanceTimeline) -> String {
-        let previous_release = self.deployment.from_release.filter(|_| !timeline.is_new);
-        format!("r{}", previous_release.unwrap_or(self.deployment.release))
+    fn release_of(&self, timeline: &InstanceTimeline) -> u64 {
+        self.deployment.from_release.filter(|_| !timeline.is_new).unwrap_or(self.deployment.release)
+    }
+
+    /// Returns the failed and total request counts of the instance's release on its node during a segment. Returns
+    /// `None` unless the instance was serving, and the error rate exceeds [`FAILING_ERROR_PERCENT`].
+    fn elevated_errors(
+        &self,
+        history: &GetHistoryResponse,
+        timeline: &InstanceTimeline,
+        segment: &Segment,
+    ) -> Option<(u64, u64)> {
+        let points = history.points.iter().filter(|p| (segment.from..segment.to).contains(&p.at_ms));
+        let nodes = points.flat_map(|p| &p.nodes).filter(|metrics| metrics.node == timeline.node);
+        let metrics =
+            nodes.flat_map(|node| &node.releases).filter(|r| r.release == self.release_of(timeline));
+        let (failed, total) =
+            metrics.fold((0, 0), |(failed, total), r| (failed + failed_share(r).count, total + r.requests));
+        let is_elevated = failed > 0 && failed * 100 > total * FAILING_ERROR_PERCENT;
+        (segment.activity == Activity::Serving && is_elevated).then_some((failed, total))
     }
 
     fn table_row(&self, timeline: &InstanceTimeline, start: u64) -> Vec<String> {
         let activities: Vec<_> = timeline.segments.iter().map(|segment| segment.describe(start)).collect();
         vec![
             format!("{} on {}", timeline.id, timeline.node),
-            self.release_name(timeline),
+            format!("r{}", self.release_of(timeline)),
             activities.join("; "),
         ]
     }
@@ -307,17 +324,7 @@ impl Rollout<'_> {
         let mut new_instance_errors = None;
         for (timeline, y_offset) in timelines {
             for segment in &timeline.segments {
-                let error_counts = (segment.activity == Activity::Serving)
-                    .then(|| {
-                        elevated_errors(
-                            &history.points,
-                            &timeline.node,
-                            &self.release_name(timeline),
-                            segment.from,
-                            segment.to,
-                        )
-                    })
-                    .flatten();
+                let error_counts = self.elevated_errors(history, timeline, segment);
                 new_instance_errors = new_instance_errors.or(error_counts.filter(|_| timeline.is_new));
                 let (class, fill) = match (segment.activity, timeline.is_new) {
                     (Activity::Serving, _) if error_counts.is_some() => ("failing", "failing"),
@@ -403,64 +410,30 @@ impl Rollout<'_> {
             );
         }
         let instance = self.instances.iter().find(|i| i.id == new.id);
-        match instance.and_then(|i| i.state()) {
-            Some(InstanceState::Starting) => (
-                "busy",
-                readout(
-                    instance
-                        .map_or("starting", |i| {
-                            if i.last_check.is_empty() { "starting" } else { i.last_check.as_str() }
-                        })
-                        .to_owned(),
-                ),
-            ),
-            _ => ("busy", readout(String::new())),
-        }
+        let text = match instance.filter(|i| i.state() == Some(InstanceState::Starting)) {
+            Some(instance) if instance.last_check.is_empty() => "starting",
+            Some(instance) => &instance.last_check,
+            None => "",
+        };
+        ("busy", readout(text.to_owned()))
     }
-}
-
-/// Returns the failed and total request counts of a release on a node. Returns `None` unless the error rate
-/// exceeds [`FAILING_ERROR_PERCENT`].
-fn elevated_errors(
-    points: &[HistoryPoint],
-    node: &str,
-    release: &str,
-    from: u64,
-    to: u64,
-) -> Option<(u64, u64)> {
-    let points_in_range = points.iter().filter(|p| (from..to).contains(&p.at_ms));
-    let metrics = points_in_range
-        .flat_map(|p| &p.nodes)
-        .filter(|metrics| metrics.node == node)
-        .flat_map(|metrics| &metrics.releases);
-    let metrics = metrics.filter(|r| release.strip_prefix('r').is_some_and(|id| id.parse() == Ok(r.release)));
-    let (failed, total) =
-        metrics.fold((0, 0), |(failed, total), r| (failed + failed_share(r).count, total + r.requests));
-    (failed > 0 && failed * 100 > total * FAILING_ERROR_PERCENT).then_some((failed, total))
 }
 
 /// Pairs each old instance with its replacement. Old instances are taken in drain order and new instances in
 /// start order. An instance started by a rollback reuses the chart row of a removed old instance.
 fn pair_replacements(timelines: Vec<InstanceTimeline>) -> Vec<Replacement> {
-    let (new, old): (Vec<_>, Vec<_>) = timelines.into_iter().partition(|timeline| timeline.is_new);
+    let (mut new, old): (Vec<_>, Vec<_>) = timelines.into_iter().partition(|timeline| timeline.is_new);
     let (mut preexisting, mut rollback_timelines): (Vec<_>, Vec<_>) =
         old.into_iter().partition(|timeline| timeline.preexisting);
     let start_time =
         |timeline: &InstanceTimeline| timeline.segments.first().map_or(u64::MAX, |segment| segment.from);
     preexisting.sort_by_key(|timeline| timeline.started_at(Activity::Draining).unwrap_or(u64::MAX));
     rollback_timelines.sort_by_key(start_time);
-    let mut new = new;
     new.sort_by_key(start_time);
-    let mut pairs: Vec<Replacement> = Vec::new();
-    let mut preexisting = preexisting.into_iter();
-    let mut new = new.into_iter();
-    loop {
-        let pair = Replacement { old: preexisting.next().into_iter().collect(), new: new.next() };
-        if pair.old.is_empty() && pair.new.is_none() {
-            break;
-        }
-        pairs.push(pair);
-    }
+    let pair_count = preexisting.len().max(new.len());
+    let (mut preexisting, mut new) = (preexisting.into_iter(), new.into_iter());
+    let next_pair = |_| Replacement { old: preexisting.next().into_iter().collect(), new: new.next() };
+    let mut pairs: Vec<_> = (0..pair_count).map(next_pair).collect();
     for timeline in rollback_timelines {
         let has_free_slot = |pair: &&mut Replacement| {
             pair.old.len() < 2 && pair.old.iter().all(|old| old.end_ms() <= start_time(&timeline))

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Redirect, Response};
-use http::header::COOKIE;
+use http::header::{COOKIE, SET_COOKIE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest, Sha256};
 use temps_core::model::{ClusterState, Role, SESSION_COOKIE};
 use temps_identity::token::SessionSecret;
@@ -38,6 +38,11 @@ pub(super) struct Session {
 }
 
 impl Session {
+    /// Runs one of the [`Operations`](crate::operations::Operations) as the session's user.
+    pub(super) fn call<'a, R, F>(&'a self, operation: fn(&'a ApiContext, Caller, R) -> F, request: R) -> F {
+        operation(&self.context, self.caller.clone(), request)
+    }
+
     /// Returns the session as the next request has it, after its secret has been replaced.
     pub(super) fn with_secret(&self, secret: &SessionSecret) -> Self {
         let forms = FormContext { csrf_token: derive_csrf_token(secret), ..self.forms.clone() };
@@ -127,14 +132,7 @@ pub(super) fn sign_out_response(next: &str) -> Response {
 }
 
 fn redirect_with_cookie(cookie: &str, next: &str) -> Response {
-    let mut response = Redirect::to(safe_redirect_path(next)).into_response();
-    match HeaderValue::from_str(cookie) {
-        Ok(cookie) => {
-            response.headers_mut().insert(http::header::SET_COOKIE, cookie);
-            response
-        }
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
+    ([(SET_COOKIE, cookie)], Redirect::to(safe_redirect_path(next))).into_response()
 }
 
 /// Returns `next` if it is a local path. Returns `/` for anything else, such as `//elsewhere.example`.

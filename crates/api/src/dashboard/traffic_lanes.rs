@@ -5,8 +5,8 @@ use temps_core::text;
 use temps_wire::proto::{Deployment, GetHistoryResponse, HistoryPoint, HistoryTraffic, ReleaseMetrics};
 use temps_wire::wording::responses::{failed_share, total_failed};
 
-use super::canvas::{DataTable, Label, Lane, Readout, TimeAxis};
-use super::format::{per_second, thousands};
+use super::canvas::{DataTable, Lane, Readout, TimeAxis};
+use super::format::{optional_duration, per_second, thousands, whole_seconds};
 use super::plot::{Plot, Sample, VALUE_SCALE, escape_html};
 
 const MAX_TABLE_ROWS: usize = 12;
@@ -49,12 +49,14 @@ impl ReleaseTraffic<'_> {
     }
 
     fn p95_series(&self, is_new: bool) -> Vec<Sample> {
-        let max_p95 = |point: &HistoryPoint| {
-            let matching_releases =
-                point.releases.iter().filter(|r| (r.release == self.new_release) == is_new);
-            Some((point.at_ms, matching_releases.filter_map(|r| r.p95_ms).max()?.saturating_mul(VALUE_SCALE)))
-        };
-        self.history.points.iter().filter_map(max_p95).collect()
+        let to_sample =
+            |p: &HistoryPoint| Some((p.at_ms, self.max_p95(p, is_new)?.saturating_mul(VALUE_SCALE)));
+        self.history.points.iter().filter_map(to_sample).collect()
+    }
+
+    fn max_p95(&self, point: &HistoryPoint, is_new: bool) -> Option<u64> {
+        let matching_releases = point.releases.iter().filter(|r| (r.release == self.new_release) == is_new);
+        matching_releases.filter_map(|r| r.p95_ms).max()
     }
 
     fn release_name(&self, is_new: bool) -> String {
@@ -198,13 +200,11 @@ impl ReleaseTraffic<'_> {
     /// Returns the chart's data as a table.
     pub(super) fn table(&self, start: u64) -> DataTable {
         let [new_name, old_name] = [true, false].map(|is_new| self.release_name(is_new));
-        let headers = [
+        let headers = vec![
             "From".to_owned(),
             format!("{new_name} requests/s"),
             format!("{old_name} requests/s"),
             "Errors".to_owned(),
-        ];
-        let extra_headers = [
             format!("{new_name} p95"),
             format!("{old_name} p95"),
             format!("{new_name} open"),
@@ -217,14 +217,7 @@ impl ReleaseTraffic<'_> {
                 per_second(sum / chunk.len() as u64)
             };
             let max_p95 = |is_new: bool| {
-                let matching_releases = chunk
-                    .iter()
-                    .flat_map(|p| &p.releases)
-                    .filter(|r| (r.release == self.new_release) == is_new);
-                matching_releases
-                    .filter_map(|r| r.p95_ms)
-                    .max()
-                    .map_or_else(|| "–".to_owned(), text::duration)
+                optional_duration(&chunk.iter().filter_map(|point| self.max_p95(point, is_new)).max())
             };
             let max_in_flight = |is_new| {
                 (chunk.iter().map(|p| self.in_flight(p, is_new)).max().unwrap_or_default() / VALUE_SCALE)
@@ -245,19 +238,25 @@ impl ReleaseTraffic<'_> {
             ]
         };
         let rows = self.history.points.chunks(points_per_row).map(to_row).collect();
-        DataTable { caption: "Traffic", headers: headers.into_iter().chain(extra_headers).collect(), rows }
+        DataTable { caption: "Traffic", headers, rows }
     }
 }
 
 /// Formats a time relative to `start`, with a minus sign if it is earlier.
 pub(super) fn format_offset(start: u64, at_ms: u64) -> String {
     match at_ms.checked_sub(start) {
-        Some(offset) => text::duration(offset / 1_000 * 1_000),
-        None => format!("−{}", text::duration((start - at_ms) / 1_000 * 1_000)),
+        Some(offset) => whole_seconds(offset),
+        None => format!("−{}", whole_seconds(start - at_ms)),
     }
 }
 
-fn chart_lane(axis: &TimeAxis, name: &str, height: u64, readouts: Vec<Readout>, svg: &str) -> Lane {
+pub(super) fn chart_lane(
+    axis: &TimeAxis,
+    name: &str,
+    height: u64,
+    readouts: Vec<Readout>,
+    svg: &str,
+) -> Lane {
     let summary: Vec<_> =
         readouts.iter().map(|summary| format!("{} {}", summary.name, summary.value)).collect();
     let summary = if summary.is_empty() { "no data".to_owned() } else { summary.join(", ") };
@@ -302,10 +301,7 @@ pub(super) fn environment_lanes(axis: &TimeAxis, history: &GetHistoryResponse) -
     let plot = Plot::new(axis.span, 110, max_rate.max(VALUE_SCALE), step_ms);
     let area: Vec<_> = requests.iter().map(|(at, value)| (*at, 0, *value)).collect();
     let svg = plot.stretched_svg(&(plot.area(&area, "all") + &plot.line(&requests, "all")));
-    let to_readouts = |value: Option<String>| {
-        value.map(|value| Readout { value, ..Readout::default() }).into_iter().collect()
-    };
-    let rate_readouts = to_readouts(requests.last().map(|(_, rate)| per_second(*rate)));
+    let rate_readouts = latest_readouts(&[("", &requests)], per_second);
     let mut lanes =
         vec![chart_lane(axis, "Requests", 110, rate_readouts, &(plot.grid(2, per_second) + &svg))];
 
@@ -323,11 +319,7 @@ pub(super) fn environment_lanes(axis: &TimeAxis, history: &GetHistoryResponse) -
     let max_latency = p95.iter().map(|(_, value)| *value).max().unwrap_or_default();
     let plot = Plot::new(axis.span, 86, max_latency.max(10 * VALUE_SCALE), step_ms);
     let lines = plot.stretched_svg(&(plot.line(&p95, "all") + &plot.line(&p50, "thin")));
-    let latest_readout = |name: &str, values: &[Sample]| {
-        let (_, ms) = values.last()?;
-        Some(Readout { name: name.to_owned(), value: format_latency(*ms), ..Readout::default() })
-    };
-    let readouts = [latest_readout("p95", &p95), latest_readout("p50", &p50)].into_iter().flatten().collect();
+    let readouts = latest_readouts(&[("p95", &p95), ("p50", &p50)], format_latency);
     lanes.push(chart_lane(axis, "Latency", 86, readouts, &(plot.grid(2, format_latency) + &lines)));
     lanes
 }
@@ -343,8 +335,7 @@ pub(super) fn environment_table(
         let rates = traffic_points.iter().map(|(p, t)| scaled_rate(t.requests, p));
         let error_count: u64 = traffic_points.iter().map(|(_, t)| total_failed(t)).sum();
         let max_latency = |percentile: fn(&ReleaseMetrics) -> Option<u64>| {
-            let max_ms = chunk.iter().flat_map(|p| &p.releases).filter_map(percentile).max();
-            max_ms.map_or_else(|| "–".to_owned(), text::duration)
+            optional_duration(&chunk.iter().flat_map(|p| &p.releases).filter_map(percentile).max())
         };
         vec![
             format_time(chunk.first().map(|p| p.at_ms).unwrap_or_default()),
@@ -405,7 +396,17 @@ pub(super) fn live_releases_lane(axis: &TimeAxis, deployments: &[Deployment]) ->
     for (at, d) in finished_deployments.iter().filter(|(_, d)| d.phase() == Some(Phase::RolledBack)) {
         draw_bar(d.created_ms, *at, "failing", d.release, "was rolled back");
     }
-    let description = descriptions.join(", ");
-    let label = Label { text: "Live".to_owned(), ..Label::default() };
-    Some(Lane { labels: vec![label], ..axis.lane("chart ribbon", "Live", 34, description, &svg) })
+    Some(axis.lane("chart ribbon", "Live", 34, descriptions.join(", "), &svg))
+}
+
+/// Returns a readout with the latest value of each named series that has one.
+pub(super) fn latest_readouts(series: &[(&str, &[Sample])], format_value: fn(u64) -> String) -> Vec<Readout> {
+    let readouts = series.iter().filter_map(|(name, values)| {
+        Some(Readout {
+            name: (*name).to_owned(),
+            value: format_value(values.last()?.1),
+            ..Readout::default()
+        })
+    });
+    readouts.collect()
 }

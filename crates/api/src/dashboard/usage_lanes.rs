@@ -6,8 +6,9 @@ use temps_core::text;
 use temps_wire::proto::{UsageHistory, UsageOf, UsagePoint};
 use temps_wire::wording::usage::{cpu_cores, rate};
 
-use super::canvas::{DataTable, Lane, Readout, TimeAxis};
+use super::canvas::{DataTable, Lane, TimeAxis};
 use super::plot::{Plot, Sample, VALUE_SCALE};
+use super::traffic_lanes::{chart_lane, latest_readouts};
 
 /// Formats the latest CPU and memory usage of the first series that matches `filter`.
 pub(super) fn current_usage(usage: &UsageHistory, filter: impl Fn(&UsageOf) -> bool) -> Option<String> {
@@ -40,27 +41,8 @@ pub(super) fn lanes(axis: &TimeAxis, usage: &UsageHistory, filter: impl Fn(&Usag
         let [(first_name, first), (second_name, second)] = &lines;
         let area: Vec<_> = first.iter().map(|(at, value)| (*at, 0, *value)).collect();
         let paths = plot.area(&area, "all") + &plot.line(first, "all") + &plot.line(second, "thin");
-        let latest_readout = |name: &str, values: &[Sample]| {
-            let (_, value) = values.last()?;
-            Some(Readout { name: name.to_owned(), value: format_value(*value), ..Readout::default() })
-        };
-        let readouts: Vec<_> = [latest_readout(first_name, first), latest_readout(second_name, second)]
-            .into_iter()
-            .flatten()
-            .collect();
-        let parts: Vec<_> =
-            readouts.iter().map(|readout| format!("{} {}", readout.name, readout.value)).collect();
-        let description = format!("{name}: {}", parts.join(", ").trim());
-        Lane {
-            readouts,
-            ..axis.lane(
-                "chart",
-                name,
-                64,
-                description,
-                &(plot.grid(1, format_value) + &plot.stretched_svg(&paths)),
-            )
-        }
+        let readouts = latest_readouts(&[(first_name, first), (second_name, second)], format_value);
+        chart_lane(axis, name, 64, readouts, &(plot.grid(1, format_value) + &plot.stretched_svg(&paths)))
     };
     let empty_series = || ("", Vec::new());
     let mut lanes = vec![

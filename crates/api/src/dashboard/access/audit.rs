@@ -50,14 +50,10 @@ impl AuditQuery {
             "" => 0,
             since => wall_clock().saturating_sub(parse_duration(since).map_err(Status::invalid_argument)?),
         };
-        let before = match self.before.trim() {
-            "" => None,
-            before => Some(
-                before
-                    .parse()
-                    .map_err(|_| Status::invalid_argument(format!("{before:?} is not a valid log index")))?,
-            ),
-        };
+        let before = Some(self.before.trim()).filter(|text| !text.is_empty()).map(|text| {
+            text.parse().map_err(|_| Status::invalid_argument(format!("{text:?} is not a valid log index")))
+        });
+        let before = before.transpose()?;
         Ok(ListAuditRequest {
             project: self.project.trim().to_owned(),
             by: self.by.trim().to_owned(),
@@ -108,7 +104,7 @@ pub(super) async fn audit_page(session: Session, Query(query): Query<AuditQuery>
     super::require_quorum(&session)?;
     let request = query.to_request()?;
     let limit = request.limit as usize;
-    let response = Operations::list_audit(&session.context, session.caller.clone(), request).await?;
+    let response = session.call(Operations::list_audit, request).await?;
     let mut entries = response.entries;
     entries.reverse();
     let older_url = match entries.last() {

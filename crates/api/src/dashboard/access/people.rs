@@ -33,7 +33,7 @@ impl Action for AddPerson {
         let roles = roles::summary(&grant);
         let ttl_ms = self.valid_for.map_or(0, |lifetime| lifetime.0);
         let request = AddPersonRequest { name: self.name, grant: Some(grant), ttl_ms };
-        let issued = Operations::add_person(&session.context, session.caller.clone(), request).await?;
+        let issued = session.call(Operations::add_person, request).await?;
         Ok(show_code(&format!("{} ({roles}) to set a password", issued.name), issued))
     }
 }
@@ -120,7 +120,7 @@ impl Action for RemovePerson {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemovePersonRequest { person: self.name.clone() };
-        let response = Operations::remove_person(&session.context, session.caller.clone(), request).await;
+        let response = session.call(Operations::remove_person, request).await;
         let tokens = responses::remaining_tokens(&response.map_err(without_command)?).join(" ");
         Ok(Done::new(format!("{} was removed and signed out. {tokens}", self.name)).at(ACCESS_PATH))
     }
@@ -155,8 +155,7 @@ impl Action for RequireSecondFactor {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RequireSecondFactorRequest { required: Some(self.required) };
-        let response =
-            Operations::require_second_factor(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::require_second_factor, request).await?;
         let text = match (self.required, response.locked_out.join(", ").as_str()) {
             (false, _) => "A second factor is now optional.".to_owned(),
             (true, "") => "A second factor is now required.".to_owned(),
@@ -169,7 +168,7 @@ impl Action for RequireSecondFactor {
 }
 
 pub(super) async fn list(session: &Session) -> ApiResult<ListPeopleResponse> {
-    Operations::list_people(&session.context, session.caller.clone(), ListPeopleRequest {}).await
+    session.call(Operations::list_people, ListPeopleRequest {}).await
 }
 
 /// Returns the person that a page showed, and not a later one of the same name. Requests use the name, because
@@ -181,7 +180,7 @@ pub(super) async fn find(session: &Session, id: &str, name: &str) -> Result<Pers
 }
 
 pub(super) async fn update(session: &Session, request: SetPersonRequest) -> Result<PersonCode, Refusal> {
-    Operations::set_person(&session.context, session.caller.clone(), request).await.map_err(without_command)
+    session.call(Operations::set_person, request).await.map_err(without_command)
 }
 
 fn of(name: &str) -> SetPersonRequest {

@@ -33,7 +33,7 @@ impl Action for CreateToken {
         let title = format!("Token {} ({}), {validity}", self.name, roles::summary(&grant));
         let Grant { role, projects } = grant;
         let request = CreateTokenRequest { name: self.name, role, projects, ttl_ms };
-        let response = Operations::create_token(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::create_token, request).await?;
         Ok(Done::Secret { title, secret: response.token })
     }
 }
@@ -57,12 +57,12 @@ impl Action for RevokeToken {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RevokeTokenRequest { token: self.name.clone() };
-        let response = Operations::revoke_token(&session.context, session.caller.clone(), request).await;
+        let response = session.call(Operations::revoke_token, request).await;
         let no_change = response.map_err(without_command)?.no_change;
         Ok(Done::unless(no_change, format!("The token {} was revoked.", self.name)))
     }
 }
 
 pub(super) async fn list(session: &Session) -> ApiResult<Vec<Token>> {
-    Ok(Operations::list_tokens(&session.context, session.caller.clone(), ListTokensRequest {}).await?.tokens)
+    Ok(session.call(Operations::list_tokens, ListTokensRequest {}).await?.tokens)
 }

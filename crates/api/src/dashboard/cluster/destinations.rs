@@ -5,13 +5,12 @@ use temps_core::command::BackupCommand;
 use temps_core::model::{BackupDestination, BackupTarget, ClusterState, Millis};
 use temps_core::text::parse::duration;
 use temps_wire::proto::{
-    AddBackupPlaceRequest, BackupPlace, Comparison, Harm, ProtectDataRequest, RemoveBackupPlaceRequest,
-    RunBackupRequest,
+    AddBackupPlaceRequest, BackupPlace, ProtectDataRequest, RemoveBackupPlaceRequest, RunBackupRequest,
 };
 
 use crate::dashboard::format;
 use crate::dashboard::forms::{
-    Action, Address, Answer, Button, Done, Edit, Field, Question, Refusal, Secret, Stored, Text, form,
+    Action, Address, Answer, Button, Done, Edit, Field, Question, Refusal, Secret, Text, digest, form,
 };
 use crate::dashboard::session::Session;
 use crate::handlers::backups::backup_destinations::{check, requested_target};
@@ -26,7 +25,7 @@ type Named<'a> = (&'a str, &'a BackupDestination);
 form! {
     /// Adds a destination, or changes a stored one.
     pub(super) struct SaveDestination(stored: Option<Named<'_>>) {
-        shown: Option<Stored> = Field::hidden(stored.map(|(_, stored)| settings(stored))),
+        shown: Option<String> = Field::hidden(stored.map(|(_, stored)| settings(stored))),
         name: String = match stored {
             Some((name, _)) => Field::hidden(name.to_owned()),
             None => Field::text("Destination name").example("offsite").about(&["destination name"]),
@@ -88,8 +87,8 @@ impl Text for Interval {
     }
 }
 
-fn settings(stored: &BackupDestination) -> Stored {
-    Stored::of((stored.target.to_string(), bucket(Some(("", stored))), stored.interval, stored.is_write_only))
+fn settings(stored: &BackupDestination) -> String {
+    digest((stored.target.to_string(), bucket(Some(("", stored))), stored.interval, stored.is_write_only))
 }
 
 /// Returns the endpoint, the region and the access key of a destination that is a bucket.
@@ -176,7 +175,7 @@ impl Action for SaveDestination {
         };
         let title = format!("Move the destination {name} from {} to {target}{endpoint}", stored.target);
         let question = Question::new(title).detail("Existing backups are not copied to the new location.");
-        Ok(Some(question.comparing(dependents(&state, name))))
+        Ok(Some(question.harming(harm_of_abandoning(&state, name, &[]).as_slice())))
     }
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
@@ -184,8 +183,7 @@ impl Action for SaveDestination {
             return Ok(Done::unchanged());
         }
         let request = AddBackupPlaceRequest { accept: answer.accept, ..self.request()? };
-        let response =
-            Operations::add_backup_place(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::add_backup_place, request).await?;
         let (name, verb) = (self.name, if self.shown.is_some() { "changed" } else { "added" });
         let result = match response.no_change {
             true => format!("The destination {name} already had these settings."),
@@ -204,7 +202,7 @@ form! {
 impl Action for BackUpNow {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RunBackupRequest { name: self.name.clone() };
-        Operations::run_backup(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::run_backup, request).await?;
         Ok(Done::new(describe_backup(session, &self.name)?))
     }
 }
@@ -238,7 +236,7 @@ impl Action for MakeDefaultDestination {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = ProtectDataRequest { name: self.name.clone() };
-        let response = Operations::protect_data(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::protect_data, request).await?;
         Ok(Done::unless(response.no_change, format!("{} is now the default destination.", self.name)))
     }
 }
@@ -256,12 +254,12 @@ impl Action for RemoveDestination {
         check(&state, &session.caller, &BackupCommand::RemoveDestination { name: name.clone() })?;
         let question = Question::new(format!("Remove the destination {name}"))
             .detail(format!("No more backups are saved to {target}. The existing ones are not deleted."));
-        Ok(Some(question.comparing(dependents(&state, name))))
+        Ok(Some(question.harming(harm_of_abandoning(&state, name, &[]).as_slice())))
     }
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
         let request = RemoveBackupPlaceRequest { name: self.name.clone(), accept: answer.accept };
-        Operations::remove_backup_place(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::remove_backup_place, request).await?;
         Ok(Done::new(format!("The destination {} was removed. Its backups were not deleted.", self.name)))
     }
 }
@@ -269,11 +267,4 @@ impl Action for RemoveDestination {
 fn find<'a>(state: &'a ClusterState, name: &str) -> Result<&'a BackupDestination, Refusal> {
     let destination = state.backup_destinations.get(name);
     destination.ok_or_else(|| Refusal::outdated(format!("the destination {name} no longer exists")))
-}
-
-/// Returns what depends on the destination's present location, as a harm that the user must accept.
-fn dependents(state: &ClusterState, name: &str) -> Comparison {
-    let harm = harm_of_abandoning(state, name, &[]);
-    let harms = harm.into_iter().map(|harm| Harm { name: harm.name, text: harm.text, accepted: false });
-    Comparison { harms: harms.collect(), ..Comparison::default() }
 }

@@ -22,8 +22,7 @@ impl Action for RotateCa {
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
-        Operations::rotate_ca(&session.context, session.caller.clone(), RotateCaRequest { finish: false })
-            .await?;
+        session.call(Operations::rotate_ca, RotateCaRequest { finish: false }).await?;
         Ok(Done::new("A new CA was created. The old one is trusted too until you finish the rotation."))
     }
 }
@@ -45,8 +44,7 @@ impl Action for FinishCaRotation {
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
-        Operations::rotate_ca(&session.context, session.caller.clone(), RotateCaRequest { finish: true })
-            .await?;
+        session.call(Operations::rotate_ca, RotateCaRequest { finish: true }).await?;
         Ok(Done::new("The rotation is finished: the cluster uses only the new CA."))
     }
 }
@@ -59,9 +57,7 @@ form! {
 
 impl Action for RotateVolumeKey {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        let request = VolumeKeyStatusRequest {};
-        let key =
-            Operations::get_volume_key_status(&session.context, session.caller.clone(), request).await?;
+        let key = session.call(Operations::get_volume_key_status, VolumeKeyStatusRequest {}).await?;
         if key.id != self.id {
             return Err(Refusal::outdated("the password of the volume backups has been changed meanwhile"));
         }
@@ -70,8 +66,7 @@ impl Action for RotateVolumeKey {
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
-        let request = RotateVolumeKeyRequest {};
-        let key = Operations::rotate_volume_key(&session.context, session.caller.clone(), request).await?;
+        let key = session.call(Operations::rotate_volume_key, RotateVolumeKeyRequest {}).await?;
         Ok(Done::new(match key.pending.is_empty() {
             true => "The volume backups have a new password.",
             false => {

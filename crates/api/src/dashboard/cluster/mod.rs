@@ -61,15 +61,13 @@ struct ClusterPage {
 }
 
 pub(super) async fn cluster_page(session: Session) -> PageResult {
-    let (context, caller) = (&session.context, || session.caller.clone());
     let ListBackupPlacesResponse { places: destinations, exposures, recovery } =
-        Operations::list_backup_places(context, caller(), ListBackupPlacesRequest {}).await?;
-    let registries =
-        Operations::list_registries(context, caller(), ListRegistriesRequest {}).await?.registries;
-    let state = context.ledger.state();
+        session.call(Operations::list_backup_places, ListBackupPlacesRequest {}).await?;
+    let registries = session.call(Operations::list_registries, ListRegistriesRequest {}).await?.registries;
+    let state = session.context.ledger.state();
     let layout = Layout::new(&session, CLUSTER_PATH).await;
     let volume_key = match layout.is_admin() {
-        true => Some(Operations::get_volume_key_status(context, caller(), VolumeKeyStatusRequest {}).await?),
+        true => Some(session.call(Operations::get_volume_key_status, VolumeKeyStatusRequest {}).await?),
         false => None,
     };
     let changeable = state.backup_destinations.iter().filter(|_| layout.is_admin());
@@ -91,6 +89,6 @@ pub(super) async fn cluster_page(session: Session) -> PageResult {
 
 /// Streams a backup as a download.
 pub(super) async fn download_backup(session: Session) -> PageResult {
-    let chunks = Operations::save_backup(&session.context, session.caller, SaveBackupRequest {}).await?;
+    let chunks = session.call(Operations::save_backup, SaveBackupRequest {}).await?;
     Ok(attachment_response(chunks))
 }

@@ -30,7 +30,7 @@ impl Action for SetRegistry {
         let Self { host: Address(host), user, password: Secret(Verbatim(password)) } = self;
         let result = format!("The login of {user} for {} was stored", canonical_registry(&host));
         let request = SetRegistryRequest { host, user, password };
-        let response = Operations::set_registry(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::set_registry, request).await?;
         let warning = response.warning.map(|warning| format!(", but {warning}")).unwrap_or_default();
         Ok(Done::unless(response.no_change, format!("{result}{warning}.")))
     }
@@ -53,13 +53,12 @@ impl Action for RemoveRegistry {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemoveRegistryRequest { host: self.host.clone() };
-        let response = Operations::remove_registry(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::remove_registry, request).await?;
         Ok(Done::unless(response.no_change, format!("The login for {} was removed.", self.host)))
     }
 }
 
 async fn find(session: &Session, host: &str) -> Result<Option<Registry>, Refusal> {
-    let response =
-        Operations::list_registries(&session.context, session.caller.clone(), ListRegistriesRequest {});
+    let response = session.call(Operations::list_registries, ListRegistriesRequest {});
     Ok(response.await?.registries.into_iter().find(|registry| registry.host == host))
 }

@@ -30,7 +30,7 @@ impl Action for SwitchDatabase {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let text = format!("The switchover of {} to {} has begun.", self.database, self.copy);
         let request = DatabaseCopyRequest { database: self.database, copy: self.copy };
-        let changed = Operations::switch_database(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::switch_database, request).await?;
         Ok(Done::unless(changed.no_change, text))
     }
 }
@@ -54,7 +54,7 @@ impl Action for PromoteCopy {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let text = format!("{} is being promoted to the primary of {}.", self.copy, self.database);
         let request = DatabaseCopyRequest { database: self.database, copy: self.copy };
-        let changed = Operations::promote_database(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::promote_database, request).await?;
         Ok(Done::unless(changed.no_change, text))
     }
 }
@@ -68,7 +68,7 @@ form! {
 impl Action for BackUpDatabase {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = DatabaseName { database: self.database.clone() };
-        Operations::back_up_database(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::back_up_database, request).await?;
         Ok(Done::new(format!(
             "A backup of {} and its restore test were requested. Their result appears under Backups.",
             self.database
@@ -96,7 +96,7 @@ impl Action for RemoveDatabase {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemoveDatabaseRequest { database: self.database.clone(), force: false };
-        let changed = Operations::remove_database(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::remove_database, request).await?;
         let mut text = format!("The removal of {} has begun.", self.database);
         if !changed.removed_id.is_empty() {
             text += &format!(" Once its last writes are saved, it is listed as {}.", changed.removed_id);

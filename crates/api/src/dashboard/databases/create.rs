@@ -69,9 +69,7 @@ impl Action for CreateDatabase {
             }),
             ..CreateDatabaseRequest::default()
         };
-        Operations::create_database(&session.context, session.caller.clone(), request)
-            .await
-            .map_err(options::refusal)?;
+        session.call(Operations::create_database, request).await.map_err(options::refusal)?;
         let mut text = format!("The database {} is being created.", self.name);
         if let Some(link) = link {
             text += &format!(" {}", wording::link_result(&get(session, &self.name).await?, &link, "restart"));

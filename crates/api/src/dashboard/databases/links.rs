@@ -44,8 +44,7 @@ impl Action for LinkDatabase {
         let Self { database, target, variable, .. } = self;
         let Target { project, environment } = target.clone();
         let request = ListSecretsRequest { project, environment };
-        let secrets = match Operations::list_secrets(&session.context, session.caller.clone(), request).await
-        {
+        let secrets = match session.call(Operations::list_secrets, request).await {
             Err(status) if status.code() == Code::NotFound => Vec::new(),
             response => response?.secrets,
         };
@@ -77,7 +76,7 @@ impl Action for LinkDatabase {
             link: Some(link.clone()),
             replace: self.replace,
         };
-        let changed = Operations::link_database(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::link_database, request).await?;
         let text = wording::link_result(&get(session, &self.database).await?, &link, "restart");
         Ok(Done::unless(changed.no_change, text))
     }
@@ -110,7 +109,7 @@ impl Action for UnlinkDatabase {
         let text = format!("{} was unlinked from {}.", self.target, self.database);
         let Target { project, environment } = self.target;
         let request = UnlinkDatabaseRequest { database: self.database, project, environment };
-        Operations::unlink_database(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::unlink_database, request).await?;
         Ok(Done::new(text))
     }
 }
@@ -135,7 +134,7 @@ impl Action for RotateDatabase {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RotateDatabaseRequest { database: self.database.clone(), now: self.now };
-        let changed = Operations::rotate_database(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::rotate_database, request).await?;
         Ok(Done::new(match changed.no_change {
             true => {
                 format!("Nothing was changed: the passwords of {} are already being rotated.", self.database)
@@ -160,8 +159,7 @@ pub(super) fn link_to(Target { project, environment }: Target, variable: String)
 
 /// Returns the environments that the user may link. All previews of a project share one link.
 pub(super) async fn applications(session: &Session) -> ApiResult<Options> {
-    let status =
-        Operations::status(&session.context, session.caller.clone(), StatusRequest::default()).await?;
+    let status = session.call(Operations::status, StatusRequest::default()).await?;
     let mut options = Options::new();
     for (project, _) in choices::applications(session).await? {
         let own = status.environments.iter().filter(|env| env.project == project && !env.preview);

@@ -70,7 +70,7 @@ struct DatabasePage {
 
 pub(super) async fn list_page(session: Session) -> PageResult {
     let ListDatabasesResponse { databases, removed } =
-        Operations::list_databases(&session.context, session.caller.clone(), ListDatabasesRequest {}).await?;
+        session.call(Operations::list_databases, ListDatabasesRequest {}).await?;
     render(&ListPage {
         layout: Layout::new(&session, LIST_PATH).await,
         databases,
@@ -82,8 +82,7 @@ pub(super) async fn list_page(session: Session) -> PageResult {
 
 pub(super) async fn database_page(Path(name): Path<String>, session: Session) -> PageResult {
     let request = DatabaseName { database: name.clone() };
-    let activity =
-        Operations::get_database_activity(&session.context, session.caller.clone(), request).await?;
+    let activity = session.call(Operations::get_database_activity, request).await?;
     let database = get(&session, &name).await?;
     render(&DatabasePage {
         layout: Layout::new(&session, LIST_PATH).await,
@@ -98,7 +97,7 @@ pub(super) async fn database_page(Path(name): Path<String>, session: Session) ->
 
 async fn get(session: &Session, name: &str) -> ApiResult<Database> {
     let request = DatabaseName { database: name.to_owned() };
-    Operations::get_database(&session.context, session.caller.clone(), request).await
+    session.call(Operations::get_database, request).await
 }
 
 fn page_path(name: &str) -> String {

@@ -86,9 +86,7 @@ impl Action for UpdateDatabase {
             format!("The update of {} has begun: {}.", self.database, describe(&changes, self.rebuild));
         let request =
             UpdateDatabaseRequest { database: self.database, options: Some(changes), rebuild: self.rebuild };
-        let changed = Operations::update_database(&session.context, session.caller.clone(), request)
-            .await
-            .map_err(refusal)?;
+        let changed = session.call(Operations::update_database, request).await.map_err(refusal)?;
         Ok(Done::unless(changed.no_change, text))
     }
 }
@@ -155,8 +153,7 @@ pub(super) async fn destinations(session: &Session) -> ApiResult<Options> {
     let mut options = Options::new();
     if session.caller.grant.global_role().is_some() {
         let request = ListBackupPlacesRequest::default();
-        let places =
-            Operations::list_backup_places(&session.context, session.caller.clone(), request).await?.places;
+        let places = session.call(Operations::list_backup_places, request).await?.places;
         let buckets =
             places.into_iter().filter(|place| place.endpoint.starts_with("https://") && !place.is_write_only);
         options.extend(buckets.map(|place| (place.name.clone(), place.name)));

@@ -80,7 +80,7 @@ impl Action for RestoreDatabase {
             restore_from: self.source,
             ..CreateDatabaseRequest::default()
         };
-        Operations::create_database(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::create_database, request).await?;
         Ok(Done::new(text).at(page_path(&self.name)))
     }
 }

@@ -83,7 +83,7 @@ form! {
 impl Action for PauseDeployment {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = PauseRequest { deployment: self.deployment.number, seen: self.deployment.seen() };
-        let result = Operations::pause(&session.context, session.caller.clone(), request).await;
+        let result = session.call(Operations::pause, request).await;
         self.deployment.report(session, result, ["pauses after its current step", "is already paused"]).await
     }
 }
@@ -97,7 +97,7 @@ form! {
 impl Action for ResumeDeployment {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = ResumeRequest { deployment: self.deployment.number, seen: self.deployment.seen() };
-        let result = Operations::resume(&session.context, session.caller.clone(), request).await;
+        let result = session.call(Operations::resume, request).await;
         self.deployment.report(session, result, ["was resumed", "is not paused"]).await
     }
 }
@@ -157,7 +157,7 @@ impl Action for KeepRelease {
 
 async fn promote(session: &Session, shown: &Shown, request: PromoteRequest) -> ApiResult<Accepted> {
     let request = PromoteRequest { deployment: shown.number, seen: shown.seen(), ..request };
-    Operations::promote(&session.context, session.caller.clone(), request).await
+    session.call(Operations::promote, request).await
 }
 
 form! {
@@ -185,7 +185,7 @@ impl Action for CancelDeployment {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = CancelRequest { deployment: self.deployment.number, seen: self.deployment.seen() };
-        let result = Operations::cancel(&session.context, session.caller.clone(), request).await;
+        let result = session.call(Operations::cancel, request).await;
         self.deployment.report(session, result, ["was cancelled", "is already being rolled back"]).await
     }
 }

@@ -38,16 +38,13 @@ const DEFAULT_LIMIT: u32 = 100;
 const MAX_LIMIT: u32 = 500;
 
 /// Filters for the deployment list. An empty string means unset.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub(in crate::dashboard) struct ListQuery {
-    #[serde(default)]
     project: String,
-    #[serde(default)]
     environment: String,
-    #[serde(default)]
     limit: String,
     /// `failed` to list only failed, rolled-back and cancelled deployments; empty for all.
-    #[serde(default)]
     outcome: String,
 }
 
@@ -83,12 +80,11 @@ pub(in crate::dashboard) async fn list_for_environment(
 }
 
 async fn render_list(session: &Session, query: ListQuery, tabs: Option<Tabs>) -> PageResult {
-    let (context, caller) = (&session.context, || session.caller.clone());
     let limit = query.limit.parse().unwrap_or(DEFAULT_LIMIT).clamp(1, MAX_LIMIT);
     let (project, environment) = (query.project.clone(), query.environment.clone());
     let fetch_limit = if query.outcome.is_empty() { limit } else { MAX_LIMIT };
     let request = ListDeploymentsRequest { project, environment, limit: fetch_limit };
-    let mut deployments = match Operations::list_deployments(context, caller(), request).await {
+    let mut deployments = match session.call(Operations::list_deployments, request).await {
         Ok(response) => response.deployments,
         // A new project has no environment yet, and the filters can name one that the project lacks.
         Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => Vec::new(),
@@ -104,8 +100,8 @@ async fn render_list(session: &Session, query: ListQuery, tabs: Option<Tabs>) ->
     let [mut projects, mut environments] = [&query.project, &query.environment]
         .map(|name| Some(name.clone()).filter(|name| !name.is_empty()).into_iter().collect::<BTreeSet<_>>());
     if tabs.is_none() {
-        projects.extend(Operations::list_projects(context, caller(), ListProjectsRequest {}).await?.names);
-        let status = Operations::status(context, caller(), StatusRequest::default()).await?;
+        projects.extend(session.call(Operations::list_projects, ListProjectsRequest {}).await?.names);
+        let status = session.call(Operations::status, StatusRequest::default()).await?;
         environments.extend(status.environments.into_iter().map(|env| env.environment));
     }
     let layout = Layout::new(session, if tabs.is_some() { "/" } else { "/deployments" }).await;

@@ -178,10 +178,7 @@ impl DeploymentPage {
             Stage::Replacing | Stage::Kept => {
                 let instance =
                     self.failure.as_ref().and_then(|failure| failure.log_request.as_ref()?.instance);
-                (
-                    format!("{logs_url}{}", instance.map(|id| format!("?instance={id}")).unwrap_or_default()),
-                    "logs",
-                )
+                (instance.map(|id| format!("{logs_url}?instance={id}")).unwrap_or(logs_url), "logs")
             }
             Stage::Serving => ("/doctor".to_owned(), "cluster checks"),
         }
@@ -191,22 +188,20 @@ impl DeploymentPage {
 /// Renders the page that explains why an instance was created and what happened to it.
 pub(super) async fn instance_page(Path(instance_id): Path<u64>, session: Session) -> PageResult {
     let request = ExplainInstanceRequest { instance: instance_id };
-    let explanation = Operations::explain_instance(&session.context, session.caller.clone(), request).await?;
+    let explanation = session.call(Operations::explain_instance, request).await?;
     let instance =
         explanation.instance.clone().ok_or_else(|| Status::internal("the response contains no instance"))?;
     render(&InstancePage { layout: Layout::new(&session, "/").await, instance, explanation })
 }
 
 pub(super) async fn detail_page(Path(number): Path<u64>, session: Session) -> PageResult {
-    let context = &session.context;
-    let caller = || session.caller.clone();
     let (deployment, detail) = find(&session, number).await?;
-    let metrics = Operations::get_metrics(context, caller(), GetMetricsRequest { number }).await?;
+    let metrics = session.call(Operations::get_metrics, GetMetricsRequest { number }).await?;
     let now = temps_ledger::wall_clock();
     let (project, environment) = (deployment.project.clone(), deployment.environment.clone());
     let request = StatusRequest { project: project.clone(), environment: environment.clone() };
     // A deployment record can outlive its environment.
-    let status = Operations::status(context, caller(), request).await.unwrap_or_default();
+    let status = session.call(Operations::status, request).await.unwrap_or_default();
     let env = status.environments.into_iter().next().unwrap_or_default();
     let is_previous_release = |i: &&Instance| !deployment.ended && Some(i.release) == deployment.from_release;
     let old_instances: Vec<_> = env.instances.iter().filter(is_previous_release).cloned().collect();
@@ -229,7 +224,7 @@ pub(super) async fn detail_page(Path(number): Path<u64>, session: Session) -> Pa
         ..GetHistoryRequest::default()
     };
     // If the metrics history is unavailable, render the page without charts.
-    let history = Operations::get_history(context, caller(), request).await.unwrap_or_default();
+    let history = session.call(Operations::get_history, request).await.unwrap_or_default();
     let canvas = rollout.canvas(&history);
     let progress = rollout.progress();
     let timeline = rollout.timeline_entries();
@@ -260,7 +255,7 @@ pub(super) async fn detail_page(Path(number): Path<u64>, session: Session) -> Pa
 }
 
 async fn read_log(session: &Session, request: LogsRequest) -> Result<Vec<LogLine>, Status> {
-    Operations::logs(&session.context, session.caller.clone(), request).await?.try_collect().await
+    session.call(Operations::logs, request).await?.try_collect().await
 }
 
 /// Returns a sort key that orders events by their position in the replicated log.
@@ -271,7 +266,7 @@ fn event_sort_key(event: &Event) -> String {
 
 async fn find(session: &Session, number: u64) -> Result<(Deployment, DeploymentDetail), Status> {
     let request = GetDeploymentRequest { number };
-    let detail = Operations::get_deployment(&session.context, session.caller.clone(), request).await?;
+    let detail = session.call(Operations::get_deployment, request).await?;
     let deployment =
         detail.deployment.clone().ok_or_else(|| Status::internal("the response contains no deployment"))?;
     Ok((deployment, detail))

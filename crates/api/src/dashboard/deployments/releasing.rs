@@ -92,7 +92,7 @@ impl Action for RollBackTo {
 async fn ask_rollback(session: &Session, request: RollbackRequest) -> Result<Question, Refusal> {
     let title = format!("Roll back {}", Target::new(&request.project, &request.environment));
     let (to, keep_secrets) = (request.to, request.keep_secrets);
-    let comparison = Operations::compare_rollback(&session.context, session.caller.clone(), request).await?;
+    let comparison = session.call(Operations::compare_rollback, request).await?;
     let Some(number) = comparison.target.or(to) else {
         return Ok(Question::new(title).comparing(comparison));
     };
@@ -111,7 +111,7 @@ async fn roll_back(session: &Session, request: RollbackRequest, answer: Answer) 
     // The default target can change without a new deployment, for example after an automatic rollback.
     let to = answer.target.or(request.to);
     let request = RollbackRequest { to, accept: answer.accept, seen: answer.seen, ..request };
-    let accepted = Operations::rollback(&session.context, session.caller.clone(), request).await?;
+    let accepted = session.call(Operations::rollback, request).await?;
     Ok(started(&accepted, &format!("roll back {target}")))
 }
 
@@ -130,8 +130,7 @@ impl Restart {
 
 impl Action for Restart {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        let comparison =
-            Operations::compare_restart(&session.context, session.caller.clone(), self.request()).await?;
+        let comparison = session.call(Operations::compare_restart, self.request()).await?;
         let question = Question::new(format!("Restart {}", self.target))
             .detail("New instances replace the running ones, and get the current variables and settings.");
         Ok(Some(question.comparing(comparison)))
@@ -139,7 +138,7 @@ impl Action for Restart {
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
         let request = RestartRequest { accept: answer.accept, seen: answer.seen, ..self.request() };
-        let accepted = Operations::restart(&session.context, session.caller.clone(), request).await?;
+        let accepted = session.call(Operations::restart, request).await?;
         Ok(started(&accepted, &format!("restart {}", self.target)))
     }
 }
@@ -205,8 +204,7 @@ impl Redeploy {
 
 impl Action for Redeploy {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        let comparison =
-            Operations::compare_redeploy(&session.context, session.caller.clone(), self.request()).await?;
+        let comparison = session.call(Operations::compare_redeploy, self.request()).await?;
         let deployment = find(session, self.deployment).await?.0;
         let verb = if self.way == Repeat::Rebuild { "Rebuild" } else { "Redeploy" };
         let (release, target) = (deployment.release, target_of(&deployment));
@@ -217,7 +215,7 @@ impl Action for Redeploy {
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
         let request = RedeployRequest { accept: answer.accept, seen: answer.seen, ..self.request() };
-        let accepted = Operations::redeploy(&session.context, session.caller.clone(), request).await?;
+        let accepted = session.call(Operations::redeploy, request).await?;
         Ok(started(&accepted, &format!("repeat deployment #{}", self.deployment)))
     }
 }

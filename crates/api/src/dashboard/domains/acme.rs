@@ -142,9 +142,7 @@ impl Action for SetAcme {
                 .collect(),
         };
         // An empty request would stop the orders.
-        if acme::is_empty(&request)
-            || Operations::set_acme(&session.context, session.caller.clone(), request).await?.no_change
-        {
+        if acme::is_empty(&request) || session.call(Operations::set_acme, request).await?.no_change {
             return Ok(Done::unchanged());
         }
         let account = stored_account(session).await?.unwrap_or_default();
@@ -171,8 +169,7 @@ impl Action for StopAcme {
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
-        let response =
-            Operations::set_acme(&session.context, session.caller.clone(), SetAcmeRequest::default());
+        let response = session.call(Operations::set_acme, SetAcmeRequest::default());
         Ok(Done::unless(response.await?.no_change, "Certificates are no longer ordered or renewed."))
     }
 }

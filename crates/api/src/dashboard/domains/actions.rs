@@ -58,7 +58,7 @@ impl Action for AddDomain {
         let with_certificate = if certificate.is_empty() { "" } else { ", with your certificate" };
         let Target { project, environment } = target.clone();
         let request = AddDomainRequest { project, environment, name: self.name, certificate, key };
-        let response = Operations::add_domain(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::add_domain, request).await?;
         if response.no_change {
             return Ok(Done::new(format!("Nothing was changed: {name} already belongs to {target}.")));
         }
@@ -103,9 +103,7 @@ pub(in crate::dashboard) async fn verification_page(
     Path(name): Path<String>,
     session: Session,
 ) -> PageResult {
-    let request = ListDomainsRequest::default();
-    let domains = Operations::list_domains(&session.context, session.caller.clone(), request).await?.domains;
-    let domain = domains.into_iter().find(|domain| domain.name == name);
+    let domain = list(&session).await?.domains.into_iter().find(|domain| domain.name == name);
     let domain = domain.ok_or_else(|| Status::not_found(format!("there is no domain {name:?}")))?;
     render(&VerificationPage {
         layout: Layout::new(&session, DOMAINS_PATH).await,
@@ -118,7 +116,7 @@ pub(in crate::dashboard) async fn verification_page(
 impl Action for VerifyDomain {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = VerifyDomainRequest { name: self.name, port: self.port.unwrap_or_default().into() };
-        let result = Operations::verify_domain(&session.context, session.caller.clone(), request).await?;
+        let result = session.call(Operations::verify_domain, request).await?;
         let points_to_cluster = responses::points_to_cluster(&result);
         let domain = result.domain.unwrap_or_default();
         let certificate = match result.ordered_again {
@@ -154,7 +152,7 @@ impl Action for RemoveDomain {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemoveDomainRequest { name: self.name.clone(), certificate_only: false };
-        let response = Operations::remove_domain(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::remove_domain, request).await?;
         Ok(Done::unless(response.no_change, format!("The domain {} was removed.", self.name)))
     }
 }
@@ -179,7 +177,7 @@ impl Action for RemoveCertificate {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemoveDomainRequest { name: self.name.clone(), certificate_only: true };
-        let response = Operations::remove_domain(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::remove_domain, request).await?;
         Ok(Done::unless(response.no_change, format!("The certificate of {} was removed.", self.name)))
     }
 }
@@ -192,9 +190,7 @@ form! {
 
 impl Action for ChangeClusterDomain {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
-        let request = GetClusterDomainRequest {};
-        let old =
-            Operations::get_cluster_domain(&session.context, session.caller.clone(), request).await?.domain;
+        let old = session.call(Operations::get_cluster_domain, GetClusterDomainRequest {}).await?.domain;
         let question = Question::new(format!("Change the cluster's domain from {old} to {}", self.name))
             .detail(
                 "Every application gets an address under the new domain. Existing addresses keep working.",
@@ -204,8 +200,7 @@ impl Action for ChangeClusterDomain {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = ClusterDomainName { name: self.name.clone() };
-        let response =
-            Operations::set_cluster_domain(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::set_cluster_domain, request).await?;
         Ok(Done::unless(response.no_change, format!("The cluster's domain is now {}.", self.name)))
     }
 }
@@ -224,8 +219,7 @@ impl Action for ForgetClusterDomain {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = ClusterDomainName { name: self.name.clone() };
-        let response =
-            Operations::forget_cluster_domain(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::forget_cluster_domain, request).await?;
         Ok(Done::unless(
             response.no_change,
             format!("The addresses under {} are no longer served.", self.name),
@@ -233,9 +227,8 @@ impl Action for ForgetClusterDomain {
     }
 }
 
-pub(super) async fn list(session: &Session) -> Result<ListDomainsResponse, Refusal> {
-    Ok(Operations::list_domains(&session.context, session.caller.clone(), ListDomainsRequest::default())
-        .await?)
+pub(super) async fn list(session: &Session) -> Result<ListDomainsResponse, Status> {
+    session.call(Operations::list_domains, ListDomainsRequest::default()).await
 }
 
 async fn find(session: &Session, name: &str) -> Result<Domain, Refusal> {

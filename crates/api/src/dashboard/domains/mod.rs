@@ -65,26 +65,23 @@ struct EnvironmentPage {
 }
 
 pub(super) async fn list_page(session: Session) -> PageResult {
-    let (context, caller) = (&session.context, || session.caller.clone());
-    let response = Operations::list_domains(context, caller(), ListDomainsRequest::default()).await?;
+    let response = session.call(Operations::list_domains, ListDomainsRequest::default()).await?;
     let layout = Layout::new(&session, DOMAINS_PATH).await;
     let cluster_domain = match layout.is_admin() {
-        true => Some(Operations::get_cluster_domain(context, caller(), GetClusterDomainRequest {}).await?),
+        true => Some(session.call(Operations::get_cluster_domain, GetClusterDomainRequest {}).await?),
         false => None,
     };
     let environments = choices::environments(&session).await?;
     render(&ListPage { layout, domains: response.domains, acme: response.acme, environments, cluster_domain })
 }
 
-pub(super) async fn environment_page(
-    Path((project, environment)): Path<(String, String)>,
-    session: Session,
-) -> PageResult {
-    let (tabs, target) = (Tabs::new(&project, &environment, "domains"), Target::new(&project, &environment));
+pub(super) async fn environment_page(Path(target): Path<Target>, session: Session) -> PageResult {
+    let tabs = target.tabs("domains");
     let (env, exists) = load_environment(&session, &tabs).await?;
+    let Target { project, environment } = target.clone();
     let request = ListDomainsRequest { project, environment };
     let response = match exists {
-        true => Operations::list_domains(&session.context, session.caller.clone(), request).await?,
+        true => session.call(Operations::list_domains, request).await?,
         false => ListDomainsResponse::default(),
     };
     let layout = Layout::new(&session, "/").await;

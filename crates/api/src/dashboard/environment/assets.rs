@@ -58,7 +58,7 @@ async fn archived_releases(session: &Session, target: &Target) -> Result<Vec<u64
     load_to_change(session, target).await?;
     let Target { project, environment } = target.clone();
     let request = ListAssetsRequest { project, environment };
-    let archives = Operations::list_assets(&session.context, session.caller.clone(), request).await?.archives;
+    let archives = session.call(Operations::list_assets, request).await?.archives;
     let archives =
         archives.iter().filter(|a| !matches!(a.state(), Some(ArchiveState::Purged | ArchiveState::Empty)));
     Ok(archives.map(|archive| archive.release).collect())
@@ -67,7 +67,7 @@ async fn archived_releases(session: &Session, target: &Target) -> Result<Vec<u64
 async fn purge(session: &Session, target: &Target, release: Option<u64>) -> Result<Done, Refusal> {
     let Target { project, environment } = target.clone();
     let request = PurgeAssetsRequest { project, environment, release, all: release.is_none() };
-    let response = Operations::purge_assets(&session.context, session.caller.clone(), request).await?;
+    let response = session.call(Operations::purge_assets, request).await?;
     let subject = release.map_or_else(|| "all releases".to_owned(), |release| format!("r{release}"));
     let mut sentences = vec![format!("The archived assets of {subject} of {target} were purged.")];
     if !response.serving.is_empty() {

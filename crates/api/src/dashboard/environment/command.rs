@@ -108,15 +108,10 @@ async fn run(session: &Session, form: RunCommand) -> PageResult {
         }
         Ok::<_, Status>(())
     };
-    let read_result = tokio::time::timeout(COMMAND_TIMEOUT, read_output).await;
-    let outcome = match (read_result, exit_code) {
-        (Ok(result), exit_code) => {
-            result?;
-            exit_code.map_or_else(
-                || "The command exited.".to_owned(),
-                |exit_code| format!("The command exited with code {exit_code}."),
-            )
-        }
+    let outcome = match (tokio::time::timeout(COMMAND_TIMEOUT, read_output).await, exit_code) {
+        (Ok(Err(status)), _) => return Err(status.into()),
+        (Ok(Ok(())), None) => "The command exited.".to_owned(),
+        (Ok(Ok(())), Some(code)) => format!("The command exited with code {code}."),
         (Err(_), _) => {
             format!("The command was stopped after {}. `temps run` has no time limit.", timeout_text())
         }

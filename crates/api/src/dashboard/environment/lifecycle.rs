@@ -32,14 +32,13 @@ impl Action for StopEnvironment {
         if let Some(deployment) = env.live {
             question = question.detail(format!("Deployment #{} is cancelled.", deployment.number));
         }
-        Ok(Some(question.comparing(scaling::harms(session, &self.target, Scaling::Stop))))
+        Ok(Some(question.harming(&scaling::harms(session, &self.target, Scaling::Stop))))
     }
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
         let Target { project, environment } = self.target.clone();
         let request = StopEnvironmentRequest { project, environment, accept: answer.accept };
-        let response =
-            Operations::stop_environment(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::stop_environment, request).await?;
         let mut sentences =
             vec![format!("{} will stop once its in-flight requests have finished.", self.target)];
         sentences
@@ -58,8 +57,7 @@ impl Action for StartEnvironment {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let Target { project, environment } = self.target.clone();
         let request = StartEnvironmentRequest { project, environment, empty_volumes: false };
-        let response =
-            Operations::start_environment(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::start_environment, request).await?;
         Ok(Done::unless(response.no_change, format!("{} is starting.", self.target)))
     }
 }
@@ -83,8 +81,7 @@ impl Action for StartWithEmptyVolumes {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let Target { project, environment } = self.target.clone();
         let request = StartEnvironmentRequest { project, environment, empty_volumes: true };
-        let response =
-            Operations::start_environment(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::start_environment, request).await?;
         Ok(Done::unless(response.no_change, format!("{} is starting with empty volumes.", self.target)))
     }
 }
@@ -113,8 +110,7 @@ impl Action for RemoveEnvironment {
             } else {
                 "Its volumes stay on their node."
             });
-        let status =
-            Operations::status(&session.context, session.caller.clone(), StatusRequest::default()).await?;
+        let status = session.call(Operations::status, StatusRequest::default()).await?;
         let is_link = |name: &HostName| name.project == *project && name.environment == *environment;
         let has_link =
             |other: &&EnvironmentStatus| other.project != *project && other.names.iter().any(is_link);
@@ -128,8 +124,7 @@ impl Action for RemoveEnvironment {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let Target { project, environment } = self.target.clone();
         let request = RemoveEnvironmentRequest { project, environment };
-        let response =
-            Operations::remove_environment(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::remove_environment, request).await?;
         let mut sentences = vec![format!("{} is being removed.", self.target)];
         sentences.extend(response.volumes.iter().map(|volume| match &volume.name {
             Some(name) => format!("The volume {name} stays on {}.", volume.node),
@@ -192,5 +187,5 @@ async fn set_maintenance(
 ) -> Result<bool, Refusal> {
     let Target { project, environment } = target.clone();
     let request = SetMaintenanceRequest { project, environment, maintenance, unset: Vec::new() };
-    Ok(Operations::set_maintenance(&session.context, session.caller.clone(), request).await?.no_change)
+    Ok(session.call(Operations::set_maintenance, request).await?.no_change)
 }

@@ -64,18 +64,15 @@ pub(super) async fn load_environment(
     session: &Session,
     tabs: &Tabs,
 ) -> Result<(EnvironmentStatus, bool), Status> {
-    let (context, caller) = (&session.context, || session.caller.clone());
     let (project, environment) = (tabs.project.clone(), tabs.environment.clone());
     let request = StatusRequest { project: project.clone(), environment: environment.clone() };
-    let existing_env = match Operations::status(context, caller(), request).await {
-        Ok(status) => status.environments.into_iter().next(),
-        Err(status) if status.code() == Code::NotFound => None,
-        Err(status) => return Err(status),
-    };
-    if let Some(existing_env) = existing_env {
-        return Ok((existing_env, true));
+    let status = session.call(Operations::status, request).await;
+    match status.map(|status| status.environments.into_iter().next()) {
+        Ok(Some(env)) => return Ok((env, true)),
+        Err(status) if status.code() != Code::NotFound => return Err(status),
+        Ok(None) | Err(_) => {}
     }
-    let project_names = Operations::list_projects(context, caller(), ListProjectsRequest {}).await?.names;
+    let project_names = session.call(Operations::list_projects, ListProjectsRequest {}).await?.names;
     if !project_names.contains(&project) {
         return Err(Status::not_found(format!("there is no project {project:?}")));
     }
@@ -91,7 +88,7 @@ pub(super) async fn load_environment(
 async fn load_to_change(session: &Session, target: &Target) -> Result<(EnvironmentStatus, bool), Status> {
     let scope = Scope::Project(&target.project);
     session.context.authorize(&session.caller, Role::Deployer, scope, "changing an environment")?;
-    load_environment(session, &Tabs::new(&target.project, &target.environment, "")).await
+    load_environment(session, &target.tabs("")).await
 }
 
 /// Redirects from a project's URL to its production environment, or to its first environment if there is no
@@ -101,8 +98,7 @@ pub(super) async fn redirect_to_default_environment(
     session: Session,
 ) -> PageResult {
     let request = StatusRequest { project: project.clone(), environment: String::new() };
-    let environments =
-        Operations::status(&session.context, session.caller.clone(), request).await?.environments;
+    let environments = session.call(Operations::status, request).await?.environments;
     let names = || environments.iter().map(|e| e.environment.as_str());
     let name = names().find(|name| *name == "production").or_else(|| names().next()).unwrap_or("production");
     Ok(Redirect::to(&format!("/projects/{project}/{name}")).into_response())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use askama::Template;
 use axum::extract::{Path, Query};
 use serde::Deserialize;
-use temps_core::model::{ClusterState, Environment, Phase};
+use temps_core::model::{ClusterState, Environment};
 use temps_core::problems::{Owner, Problem};
 use temps_core::rollout::rollback_target::goes_further_back;
 use temps_wire::conditions::is_implied_by_status;
@@ -24,6 +24,7 @@ use super::scaling::{ResetScale, Scale};
 use crate::dashboard::canvas::{self, Canvas};
 use crate::dashboard::choices::Target;
 use crate::dashboard::deployments::{Restart, RollBack};
+use crate::dashboard::home::{instance_counts, recent_failure};
 use crate::dashboard::layout::Layout;
 use crate::dashboard::plot::{Span, VALUE_SCALE};
 use crate::dashboard::session::Session;
@@ -41,8 +42,6 @@ const CHART_RANGES: [(u64, &str, u64); 4] = [
     (86_400_000, "24 hours", 900_000),
     (2_592_000_000, "30 days", 21_600_000),
 ];
-/// How long a failed or rolled-back deployment stays at the top of the page, in milliseconds.
-const RECENT_FAILURE_WINDOW_MS: u64 = 86_400_000;
 
 #[derive(Deserialize)]
 pub(in crate::dashboard) struct OverviewQuery {
@@ -149,17 +148,12 @@ impl OverviewPage {
     /// Returns the last deployment if it recently failed or was rolled back. Returns `None` while another
     /// deployment is in progress.
     fn recent_failure(&self) -> Option<&Deployment> {
-        let last_deployment = self.env.last.as_ref().filter(|_| self.env.live.is_none())?;
-        let is_recent = last_deployment
-            .ended_ms
-            .is_some_and(|ended_ms| self.now.saturating_sub(ended_ms) < RECENT_FAILURE_WINDOW_MS);
-        (is_recent && matches!(last_deployment.phase(), Some(Phase::RolledBack | Phase::Failed)))
-            .then_some(last_deployment)
+        recent_failure(&self.env, self.now)
     }
 
     /// Returns the numbers of serving and desired instances.
     fn instance_counts(&self) -> (u32, u32) {
-        self.env.processes.iter().fold((0, 0), |(a, b), p| (a + p.serving.min(p.wanted), b + p.wanted))
+        instance_counts(&self.env)
     }
 
     fn purgeable_count(&self) -> usize {
@@ -177,21 +171,19 @@ impl OverviewPage {
 }
 
 pub(in crate::dashboard) async fn overview_page(
-    Path((project, environment)): Path<(String, String)>,
+    Path(target): Path<Target>,
     Query(query): Query<OverviewQuery>,
     session: Session,
 ) -> PageResult {
-    let (context, caller) = (&session.context, || session.caller.clone());
-    let (tabs, target) = (Tabs::new(&project, &environment, ""), Target::new(&project, &environment));
+    let tabs = target.tabs("");
     let (env, exists) = load_environment(&session, &tabs).await?;
     let now = temps_ledger::wall_clock();
     let mut deployments = Vec::new();
-    let mut history = GetHistoryResponse::default();
-    let project_and_env = || (project.clone(), environment.clone());
+    let project_and_env = || (target.project.clone(), target.environment.clone());
     if exists {
         let (project, environment) = project_and_env();
         let request = ListDeploymentsRequest { project, environment, limit: MAX_RECENT_DEPLOYMENTS };
-        deployments = Operations::list_deployments(context, caller(), request).await?.deployments;
+        deployments = session.call(Operations::list_deployments, request).await?.deployments;
     }
     // For a new environment, a one-hour chart would be mostly empty.
     let is_new_environment = deployments.iter().all(|d| now.saturating_sub(d.created_ms) < CHART_RANGES[0].0);
@@ -200,6 +192,9 @@ pub(in crate::dashboard) async fn overview_page(
         .into_iter()
         .find(|(range_ms, ..)| query.since == Some(*range_ms))
         .unwrap_or(default_range);
+    let mut history = GetHistoryResponse::default();
+    let mut usage = UsageHistory::default();
+    let mut assets = ListAssetsResponse::default();
     if exists {
         let (project, environment) = project_and_env();
         let request = GetHistoryRequest {
@@ -209,17 +204,12 @@ pub(in crate::dashboard) async fn overview_page(
             step_ms,
             ..GetHistoryRequest::default()
         };
-        history = Operations::get_history(context, caller(), request).await?;
-    }
-    let mut usage = UsageHistory::default();
-    let mut assets = ListAssetsResponse::default();
-    if exists {
+        history = session.call(Operations::get_history, request).await?;
         let (project, environment) = project_and_env();
         let request = GetUsageRequest { project, environment, since_ms: range_ms, step_ms };
-        usage = Operations::get_usage(context, caller(), request).await?;
+        usage = session.call(Operations::get_usage, request).await?;
         let (project, environment) = project_and_env();
-        assets =
-            Operations::list_assets(context, caller(), ListAssetsRequest { project, environment }).await?;
+        assets = session.call(Operations::list_assets, ListAssetsRequest { project, environment }).await?;
         // Skip empty archives, so that the assets section is hidden for applications without assets.
         assets.archives.retain(|archive| archive.state() != Some(ArchiveState::Empty));
     }
@@ -241,8 +231,9 @@ pub(in crate::dashboard) async fn overview_page(
     });
     let (total_traffic, missing_nodes) = (history.total.unwrap_or_default(), history.missing);
     let layout = Layout::new(&session, "/").await;
-    let state = context.ledger.state();
-    let facts = state.environment(&project, &environment).map(|e| Facts::new(&state, e, &env, &layout));
+    let state = session.context.ledger.state();
+    let facts =
+        state.environment(&target.project, &target.environment).map(|e| Facts::new(&state, e, &env, &layout));
     render(&OverviewPage {
         layout,
         env,

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use temps_core::releasing::Scaling;
-use temps_wire::proto::{Comparison, EnvironmentStatus, ProcessStatus, ResetScaleRequest, ScaleRequest};
+use temps_core::releasing::{Harm, Scaling};
+use temps_wire::proto::{EnvironmentStatus, ProcessStatus, ResetScaleRequest, ScaleRequest};
 use temps_wire::states::Standing;
 
 use super::load_to_change;
 use crate::dashboard::choices::Target;
 use crate::dashboard::forms::{Action, Answer, Button, Done, Edit, Field, Question, Refusal, form};
 use crate::dashboard::session::Session;
-use crate::handlers::deployments::comparison::harm_to_proto;
 use crate::operations::Operations;
 
 form! {
@@ -39,7 +38,7 @@ impl Action for Scale {
         }
         let counts = self.counts();
         let harms = harms(session, &self.target, Scaling::To(&counts));
-        if harms.harms.is_empty() && counts.values().all(|count| *count > 0) {
+        if harms.is_empty() && counts.values().all(|count| *count > 0) {
             return Ok(None);
         }
         let mut question = Question::new(format!("Scale {} to {}", self.target, describe(&counts)));
@@ -49,7 +48,7 @@ impl Action for Scale {
                  status 503."
             ));
         }
-        Ok(Some(question.comparing(harms)))
+        Ok(Some(question.harming(&harms)))
     }
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
@@ -60,7 +59,7 @@ impl Action for Scale {
         let text = format!("{} is being scaled to {}.", self.target, describe(&instances));
         let Target { project, environment } = self.target;
         let request = ScaleRequest { project, environment, instances, accept: answer.accept };
-        let response = Operations::scale(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::scale, request).await?;
         Ok(Done::unless(response.no_change, text))
     }
 }
@@ -83,7 +82,7 @@ impl Action for ResetScale {
         }
         let question = Question::new(format!("Reset {} to the instance counts of temps.toml", self.target));
         let harms = harms(session, &self.target, Scaling::Reset(&[]));
-        Ok(Some(changes.into_iter().fold(question, Question::detail).comparing(harms)))
+        Ok(Some(changes.into_iter().fold(question, Question::detail).harming(&harms)))
     }
 
     async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
@@ -91,15 +90,14 @@ impl Action for ResetScale {
         let Target { project, environment } = self.target;
         let request =
             ResetScaleRequest { project, environment, processes: Vec::new(), accept: answer.accept };
-        let response = Operations::reset_scale(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::reset_scale, request).await?;
         Ok(Done::unless(response.no_change, text))
     }
 }
 
 /// Returns the harms that the API would refuse. The caller must have checked the user's permissions.
-pub(super) fn harms(session: &Session, target: &Target, scaling: Scaling<'_>) -> Comparison {
-    let harms = scaling.harms(&session.context.ledger.state(), &target.project, &target.environment, &[]);
-    Comparison { harms: harms.iter().map(harm_to_proto).collect(), ..Comparison::default() }
+pub(super) fn harms(session: &Session, target: &Target, scaling: Scaling<'_>) -> Vec<Harm> {
+    scaling.harms(&session.context.ledger.state(), &target.project, &target.environment, &[])
 }
 
 /// Refuses an environment that does not run, because its status has 0 in place of each stored count.

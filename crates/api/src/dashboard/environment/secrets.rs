@@ -190,6 +190,6 @@ fn request(Target { project, environment }: Target) -> SetSecretsRequest {
 }
 
 async fn change(session: &Session, request: SetSecretsRequest, text: String) -> Result<Done, Refusal> {
-    let response = Operations::set_secrets(&session.context, session.caller.clone(), request).await?;
+    let response = session.call(Operations::set_secrets, request).await?;
     Ok(Done::unless(response.no_change, text))
 }

@@ -55,11 +55,8 @@ impl SettingsPage {
     }
 }
 
-pub(in crate::dashboard) async fn settings_page(
-    Path((project, environment)): Path<(String, String)>,
-    session: Session,
-) -> PageResult {
-    let (tabs, target) = (Tabs::new(&project, &environment, "settings"), Target::new(&project, &environment));
+pub(in crate::dashboard) async fn settings_page(Path(target): Path<Target>, session: Session) -> PageResult {
+    let tabs = target.tabs("settings");
     let (env, exists) = load_environment(&session, &tabs).await?;
     let settings = if exists { load(&session, &target).await? } else { defaults() };
     render(&SettingsPage { layout: Layout::new(&session, "/").await, env, exists, tabs, target, settings })
@@ -68,7 +65,7 @@ pub(in crate::dashboard) async fn settings_page(
 async fn load(session: &Session, target: &Target) -> Result<GetSettingsResponse, Status> {
     let Target { project, environment } = target.clone();
     let request = GetSettingsRequest { project, environment };
-    Operations::get_settings(&session.context, session.caller.clone(), request).await
+    session.call(Operations::get_settings, request).await
 }
 
 form! {
@@ -120,7 +117,7 @@ impl Action for SaveSettings {
         if changes.is_empty() {
             return Ok(Done::unchanged());
         }
-        let response = Operations::set_settings(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::set_settings, request).await?;
         let text =
             format!("The settings of {} were saved: {}. {TAKES_EFFECT}", self.target, changes.join(", "));
         Ok(Done::unless(response.no_change, text))

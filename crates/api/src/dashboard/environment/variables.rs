@@ -65,24 +65,19 @@ impl Stored {
     }
 
     async fn load(session: &Session, target: &Target) -> Result<Self, Status> {
-        let (context, caller) = (&session.context, || session.caller.clone());
         let Target { project, environment } = target.clone();
         let request = ListVariablesRequest { project, environment, values: false };
-        let variables = Operations::list_variables(context, caller(), request).await?.variables;
+        let variables = session.call(Operations::list_variables, request).await?.variables;
         let Target { project, environment } = target.clone();
         let request = ListSecretsRequest { project, environment };
-        let secrets = Operations::list_secrets(context, caller(), request).await?.secrets;
-        let pending = Pending::of(&context.ledger.state(), target);
+        let secrets = session.call(Operations::list_secrets, request).await?.secrets;
+        let pending = Pending::of(&session.context.ledger.state(), target);
         Ok(Self { variables: variables.into_keys().collect(), secrets, pending })
     }
 }
 
-pub(in crate::dashboard) async fn variables_page(
-    Path((project, environment)): Path<(String, String)>,
-    session: Session,
-) -> PageResult {
-    let (tabs, target) =
-        (Tabs::new(&project, &environment, "variables"), Target::new(&project, &environment));
+pub(in crate::dashboard) async fn variables_page(Path(target): Path<Target>, session: Session) -> PageResult {
+    let tabs = target.tabs("variables");
     let (env, exists) = load_environment(&session, &tabs).await?;
     let stored = if exists { Stored::load(&session, &target).await? } else { Stored::default() };
     render(&VariablesPage { layout: Layout::new(&session, "/").await, env, tabs, target, stored })
@@ -123,7 +118,7 @@ impl Action for SetVariable {
         let Target { project, environment } = self.target;
         let set = [(self.name, self.value.map(|Verbatim(value)| value).unwrap_or_default())].into();
         let request = SetVariablesRequest { project, environment, set, remove: Vec::new() };
-        let response = Operations::set_variables(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::set_variables, request).await?;
         Ok(Done::unless(response.no_change, text))
     }
 }
@@ -148,7 +143,7 @@ impl Action for RemoveVariable {
         let text = format!("The variable {} was removed from {}. {TAKES_EFFECT}", self.name, self.target);
         let Target { project, environment } = self.target;
         let request = SetVariablesRequest { project, environment, set: [].into(), remove: vec![self.name] };
-        let response = Operations::set_variables(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::set_variables, request).await?;
         Ok(Done::unless(response.no_change, text))
     }
 }
@@ -163,8 +158,7 @@ impl Action for ShowValues {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let Target { project, environment } = self.target.clone();
         let request = ListVariablesRequest { project, environment, values: true };
-        let values =
-            Operations::list_variables(&session.context, session.caller.clone(), request).await?.variables;
+        let values = session.call(Operations::list_variables, request).await?.variables;
         let layout = Layout::new(session, "/").await;
         Ok(Done::Page(render(&ValuesPage { layout, target: self.target, values })?))
     }

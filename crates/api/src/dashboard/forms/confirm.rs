@@ -5,6 +5,7 @@ use askama::Template;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use temps_core::releasing::Harm;
 use temps_wire::proto::Comparison;
 
 use super::input::{Input, TOKEN_FIELD};
@@ -13,6 +14,7 @@ use super::sealed::{open, seal};
 use super::view::action_path;
 use crate::dashboard::session::Session;
 use crate::dashboard::{PageResult, render};
+use crate::handlers::deployments::comparison::harm_to_proto;
 
 /// The field that has the sealed [`Asked`].
 pub(super) const ASKED_FIELD: &str = "form:asked";
@@ -81,6 +83,14 @@ impl Question {
     /// Adds the differences between two releases. The user must accept each of its harms.
     pub(in crate::dashboard) fn comparing(self, comparison: Comparison) -> Self {
         Self { comparison, ..self }
+    }
+
+    /// Shows harms, each of which the user must accept.
+    pub(in crate::dashboard) fn harming(self, harms: &[Harm]) -> Self {
+        self.comparing(Comparison {
+            harms: harms.iter().map(harm_to_proto).collect(),
+            ..Comparison::default()
+        })
     }
 
     /// Returns the answer that `submitted` gives to this question, or the reason to ask again.

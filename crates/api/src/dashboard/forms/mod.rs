@@ -28,7 +28,7 @@ pub(super) use field::Field;
 pub(super) use input::Input;
 pub(super) use outcome::{Done, Notice, SECRET_PATH, secret_page};
 pub(super) use refusal::{Refusal, Refused, for_page};
-pub(super) use stored::Stored;
+pub(super) use stored::digest;
 pub(super) use submit::FormRoutes;
 pub(super) use value::{Edit, FieldError, Pem, Secret, Text, Value, Verbatim, Words};
 pub(super) use view::{Button, FormContext, FormView};

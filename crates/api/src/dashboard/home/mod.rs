@@ -18,6 +18,7 @@ use super::track_record::{DeploymentHistory, MAX_SUMMARIZED_DEPLOYMENTS};
 use super::{PageResult, format, render};
 use crate::operations::Operations;
 use row::EnvironmentRow;
+pub(super) use row::{instance_counts, recent_failure};
 
 /// Maximum number of environments listed by default.
 const MAX_ROWS: usize = 60;
@@ -47,18 +48,17 @@ pub(super) struct HomeQuery {
 }
 
 pub(super) async fn home_page(Query(query): Query<HomeQuery>, session: Session) -> PageResult {
-    let (context, caller) = (&session.context, || session.caller.clone());
-    let status = Operations::status(context, caller(), StatusRequest::default()).await?;
-    let traffic = Operations::get_traffic(context, caller(), GetTrafficRequest {}).await?;
+    let status = session.call(Operations::status, StatusRequest::default()).await?;
+    let traffic = session.call(Operations::get_traffic, GetTrafficRequest {}).await?;
     let limit = u32::try_from(MAX_SUMMARIZED_DEPLOYMENTS).unwrap_or(u32::MAX);
     let request = ListDeploymentsRequest { limit, ..ListDeploymentsRequest::default() };
     let record = DeploymentHistory::from_deployments(
-        &Operations::list_deployments(context, caller(), request).await?.deployments,
+        &session.call(Operations::list_deployments, request).await?.deployments,
     );
-    let mut empty_projects =
-        Operations::list_projects(context, caller(), ListProjectsRequest {}).await?.names;
+    let mut empty_projects = session.call(Operations::list_projects, ListProjectsRequest {}).await?.names;
     empty_projects.retain(|name| status.environments.iter().all(|e| e.project != *name));
-    empty_projects.retain(|name| temps_core::databases::find(&context.ledger.state(), name).is_none());
+    empty_projects
+        .retain(|name| temps_core::databases::find(&session.context.ledger.state(), name).is_none());
 
     let traffic_by_env: BTreeMap<_, _> =
         traffic.environments.iter().map(|t| ((t.project.as_str(), t.environment.as_str()), t)).collect();
@@ -75,11 +75,7 @@ pub(super) async fn home_page(Query(query): Query<HomeQuery>, session: Session) 
         if layout.staleness().is_some() { row.without_verdict() } else { row }
     };
     let mut rows: Vec<_> = status.environments.into_iter().map(to_row).collect();
-    rows.sort_by(|a, b| {
-        let sort_key =
-            |row: &EnvironmentRow| (row.condition, row.env.project.clone(), row.env.environment.clone());
-        sort_key(a).cmp(&sort_key(b))
-    });
+    rows.sort_by_key(|row| (row.condition, row.env.project.clone(), row.env.environment.clone()));
     let other_problems: Vec<_> = problems.into_values().flatten().collect();
     let (heading, subheading) = match layout.staleness() {
         Some(problem) => headline::of_stale_state(problem),

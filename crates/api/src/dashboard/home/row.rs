@@ -9,8 +9,8 @@ use crate::dashboard::format::{self, StatusLabel};
 use crate::dashboard::rollout::Progress;
 use crate::dashboard::sparkline::Sparkline;
 
-/// How long an environment stays at the top of the list after a failed or rolled-back deployment, in
-/// milliseconds.
+/// How long a failed or rolled-back deployment stays at the top of the home page and of the environment's
+/// page, in milliseconds.
 const RECENT_FAILURE_WINDOW_MS: u64 = 86_400_000;
 
 /// An environment's condition, ordered from most to least urgent.
@@ -53,12 +53,8 @@ impl EnvironmentRow {
         (from, to): (u64, u64),
         now: u64,
     ) -> Self {
-        let (serving, desired) =
-            env.processes.iter().fold((0, 0), |(a, b), p| (a + p.serving.min(p.wanted), b + p.wanted));
+        let (serving, desired) = instance_counts(&env);
         let latest_deployment = env.live.as_ref().or(env.last.as_ref());
-        let has_failed = |d: &Deployment| matches!(d.phase(), Some(Phase::RolledBack | Phase::Failed));
-        let is_recent =
-            |d: &Deployment| d.ended_ms.is_some_and(|at| now.saturating_sub(at) < RECENT_FAILURE_WINDOW_MS);
         let should_be_serving = env.standing() == Some(Standing::Open) && env.release.is_some();
         let has = |kind| problems.iter().any(|problem| problem.kind() == Some(kind));
         let first_problem =
@@ -68,16 +64,14 @@ impl EnvironmentRow {
         let serves_nothing = should_be_serving && desired > 0 && serving == 0;
         let is_scaled_to_zero = should_be_serving
             && env.processes.iter().any(|p| p.wanted == 0 && (p.name == "web" || desired == 0));
-        let condition = match latest_deployment {
+        let condition = match env.standing() {
             _ if has(ProblemKind::AppDown) || env.outage.is_some() => EnvironmentCondition::Down,
             _ if serves_nothing => EnvironmentCondition::Down,
             _ if first_problem.is_some() => EnvironmentCondition::Blocked,
-            _ if env.standing() == Some(Standing::Stopped) => EnvironmentCondition::Stopped,
+            Some(Standing::Stopped) => EnvironmentCondition::Stopped,
             _ if env.maintenance.is_some() => EnvironmentCondition::Maintenance,
             _ if is_scaled_to_zero => EnvironmentCondition::ScaledToZero,
-            Some(d) if env.live.is_none() && has_failed(d) && is_recent(d) => {
-                EnvironmentCondition::RolledBack
-            }
+            _ if recent_failure(&env, now).is_some() => EnvironmentCondition::RolledBack,
             _ if has(ProblemKind::InstancesMissing) => EnvironmentCondition::MissingInstances,
             _ if env.live.is_some() => EnvironmentCondition::Deploying,
             _ if should_be_serving => EnvironmentCondition::Healthy,
@@ -89,20 +83,14 @@ impl EnvironmentRow {
             if d.phase() == Some(Phase::Succeeded) && env.release == Some(d.release) && is_serving {
                 status.text = format!("r{} is live", d.release);
             }
-            (status, d.number, format::ago(d.ended_ms.unwrap_or(d.created_ms), now))
+            (status, d.number, format::ago(format::ended_or_created_ms(d), now))
         });
         let progress = env.live.as_ref().filter(|d| d.phase() == Some(Phase::Stepping)).map(|d| {
-            let serving_count = env
-                .instances
-                .iter()
-                .filter(|i| i.release == d.release && i.state() == Some(InstanceState::Serving))
-                .count();
-            let starting_count = env
-                .instances
-                .iter()
-                .filter(|i| i.release == d.release && i.state() == Some(InstanceState::Starting))
-                .count();
-            let (done, starting) = (serving_count as u64, starting_count as u64);
+            let count = |state| {
+                env.instances.iter().filter(|i| i.release == d.release && i.state() == Some(state)).count()
+                    as u64
+            };
+            let (done, starting) = (count(InstanceState::Serving), count(InstanceState::Starting));
             Progress { done, starting, desired: u64::from(desired).max(done), remaining_ms: None }
         });
         let effect = if env.hosts.is_empty() { "" } else { ": requests get a 503 response" };
@@ -200,4 +188,16 @@ fn with_trailing_period(text: &str) -> String {
         text if text.ends_with('.') => text.to_owned(),
         text => format!("{text}."),
     }
+}
+
+/// Returns the numbers of serving and of desired instances. Surplus instances of a process do not count.
+pub(in crate::dashboard) fn instance_counts(env: &EnvironmentStatus) -> (u32, u32) {
+    env.processes.iter().fold((0, 0), |(a, b), p| (a + p.serving.min(p.wanted), b + p.wanted))
+}
+
+/// Returns the last deployment if it has failed recently, and no other one is in progress.
+pub(in crate::dashboard) fn recent_failure(env: &EnvironmentStatus, now: u64) -> Option<&Deployment> {
+    let last = env.last.as_ref().filter(|_| env.live.is_none())?;
+    let is_recent = now.saturating_sub(last.ended_ms?) < RECENT_FAILURE_WINDOW_MS;
+    (is_recent && matches!(last.phase(), Some(Phase::RolledBack | Phase::Failed))).then_some(last)
 }

@@ -32,10 +32,10 @@ impl Action for CreateJoinToken {
                 return Err(Refusal::of_field(name, "Enter a value greater than zero."));
             }
         }
-        let (context, request) = (&session.context, CreateJoinTokenRequest { ttl_ms, uses: self.uses });
-        let token = Operations::create_join_token(context, session.caller.clone(), request).await?.token;
-        let state = context.ledger.state();
-        let address = state.nodes.get(&context.ledger.node()).map_or("", |node| &node.control_addr);
+        let request = CreateJoinTokenRequest { ttl_ms, uses: self.uses };
+        let token = session.call(Operations::create_join_token, request).await?.token;
+        let state = session.context.ledger.state();
+        let address = state.nodes.get(&session.context.ledger.node()).map_or("", |node| &node.control_addr);
         let summary = machine::join_token_summary(ttl_ms, self.uses);
         let place = if self.uses == 1 { "the new machine" } else { "each new machine" };
         Ok(Done::Secret {
@@ -55,7 +55,7 @@ impl Action for CordonNode {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let name = find(session, self.node).await?.name;
         let request = CordonNodeRequest { node: self.node };
-        let response = Operations::cordon_node(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::cordon_node, request).await?;
         let text = format!(
             "{name} is cordoned: no new instances are placed on it, and existing instances keep running."
         );
@@ -80,7 +80,7 @@ impl Action for UncordonNode {
             return Err(Refusal::outdated(format!("{} is now {}", node.name, machine::status(&node))));
         }
         let request = UncordonNodeRequest { node: self.node };
-        let response = Operations::uncordon_node(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::uncordon_node, request).await?;
         Ok(Done::unless(response.no_change, format!("{} accepts new instances again.", node.name)))
     }
 }
@@ -102,7 +102,7 @@ impl Action for DrainNode {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let name = find(session, self.node).await?.name;
         let request = DrainNodeRequest { node: self.node };
-        let response = Operations::drain_node(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::drain_node, request).await?;
         Ok(Done::unless(response.no_change, format!("The drain of {name} has started.")))
     }
 }
@@ -126,7 +126,7 @@ impl Action for RebootNode {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let name = find(session, self.node).await?.name;
         let request = RebootNodeRequest { node: self.node, force: false };
-        let response = Operations::reboot_node(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::reboot_node, request).await?;
         Ok(Done::unless(response.no_change, format!("{name} reboots as soon as it is drained.")))
     }
 }
@@ -179,12 +179,11 @@ impl Action for RemoveNode {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemoveNodeRequest { node: self.node, force: self.force };
-        Operations::remove_node(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::remove_node, request).await?;
         Ok(Done::new(format!("{} was removed from the cluster.", self.name)).at(NODES_PATH))
     }
 }
 
 async fn find(session: &Session, node: u64) -> Result<Node, Refusal> {
-    let detail = Operations::get_node(&session.context, session.caller.clone(), GetNodeRequest { node });
-    Ok(detail.await?.node.unwrap_or_default())
+    Ok(session.call(Operations::get_node, GetNodeRequest { node }).await?.node.unwrap_or_default())
 }

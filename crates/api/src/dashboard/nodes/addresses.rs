@@ -88,7 +88,7 @@ impl Action for AddAddress {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = self.request()?;
         let text = format!("The public address {} was saved.", request.address);
-        let response = Operations::add_address(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::add_address, request).await?;
         Ok(Done::unless(response.no_change, text))
     }
 }
@@ -114,13 +114,11 @@ impl Action for RemoveAddress {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let text = format!("The public address {} was removed.", self.address);
         let request = RemoveAddressRequest { address: self.address };
-        let response = Operations::remove_address(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::remove_address, request).await?;
         Ok(Done::unless(response.no_change, text))
     }
 }
 
 async fn list(session: &Session) -> ApiResult<Vec<PublicAddress>> {
-    let response =
-        Operations::list_addresses(&session.context, session.caller.clone(), ListAddressesRequest {});
-    Ok(response.await?.addresses)
+    Ok(session.call(Operations::list_addresses, ListAddressesRequest {}).await?.addresses)
 }

@@ -13,7 +13,7 @@ use temps_core::routing::acknowledged::lagging_nodes;
 use temps_ledger::wall_clock;
 use temps_wire::proto::{
     DiagnoseRequest, Diagnosis, GetNodeRequest, GetNodeUsageRequest, GetTrafficRequest, GetTrafficResponse,
-    Instance, ListNodesRequest, Node, NodeDetail, StatusRequest, UsageHistory,
+    Instance, ListNodesRequest, Node, NodeDetail, StatusRequest, UsageHistory, UsageOf,
 };
 use temps_wire::states::{NodeState, Severity};
 use temps_wire::wording::machine;
@@ -109,20 +109,17 @@ struct DoctorPage {
 }
 
 pub(super) async fn list_page(session: Session) -> PageResult {
-    let (context, caller) = (&session.context, || session.caller.clone());
-    let nodes = Operations::list_nodes(context, caller(), ListNodesRequest {}).await?.nodes;
+    let nodes = session.call(Operations::list_nodes, ListNodesRequest {}).await?.nodes;
     let layout = Layout::new(&session, NODES_PATH).await;
     let mut environments = Vec::new();
     let mut traffic = GetTrafficResponse::default();
-    if layout.has_global_role() {
-        environments = Operations::status(context, caller(), StatusRequest::default()).await?.environments;
-        traffic = Operations::get_traffic(context, caller(), GetTrafficRequest {}).await?;
-    }
     let mut usage = UsageHistory::default();
     if layout.has_global_role() {
-        usage = Operations::get_node_usage(context, caller(), GetNodeUsageRequest::default()).await?;
+        environments = session.call(Operations::status, StatusRequest::default()).await?.environments;
+        traffic = session.call(Operations::get_traffic, GetTrafficRequest {}).await?;
+        usage = session.call(Operations::get_node_usage, GetNodeUsageRequest::default()).await?;
     }
-    let lagging_node_ids = lagging_nodes(&context.ledger.state());
+    let lagging_node_ids = lagging_nodes(&session.context.ledger.state());
     let to_row = |node: Node| {
         let node_traffic = traffic.nodes.iter().find(|series| series.node == node.name);
         let mut instance_counts = BTreeMap::<_, usize>::new();
@@ -185,30 +182,21 @@ fn headline(nodes: &[Node]) -> (String, String) {
 }
 
 pub(super) async fn detail_page(Path(node): Path<u64>, session: Session) -> PageResult {
-    let context = &session.context;
-    let caller = || session.caller.clone();
-    let detail = Operations::get_node(context, caller(), GetNodeRequest { node }).await?;
+    let detail = session.call(Operations::get_node, GetNodeRequest { node }).await?;
     let node = detail.node.clone().ok_or_else(|| Status::internal("the response contains no node"))?;
-    let status = Operations::status(context, caller(), StatusRequest::default()).await?;
+    let status = session.call(Operations::status, StatusRequest::default()).await?;
     let all_instances = status.environments.into_iter().flat_map(|e| e.instances);
     let instances = all_instances.filter(|i| i.node == node.name).collect();
-    let request = GetNodeUsageRequest::default();
-    let usage = Operations::get_node_usage(context, caller(), request).await?;
+    let usage = session.call(Operations::get_node_usage, GetNodeUsageRequest::default()).await?;
     let now = wall_clock();
     let axis = canvas::TimeAxis {
         span: Span { from: now.saturating_sub(CHART_RANGE_MS), to: now, now },
         markers: Vec::new(),
     };
-    let mut canvas = Canvas {
-        lanes: usage_lanes::lanes(&axis, &usage, |series| series.node == node.name),
-        ..Canvas::default()
-    };
+    let is_own = |series: &UsageOf| series.node == node.name;
+    let mut canvas = Canvas { lanes: usage_lanes::lanes(&axis, &usage, is_own), ..Canvas::default() };
     if !canvas.lanes.is_empty() {
-        canvas.tables.extend(usage_lanes::table(
-            &usage,
-            |series| series.node == node.name,
-            |at| format::ago(at, now),
-        ));
+        canvas.tables.extend(usage_lanes::table(&usage, is_own, |at| format::ago(at, now)));
         canvas.lanes.push(axis.tick_label_lane(format::relative_time_ticks(CHART_RANGE_MS, now)));
     }
     let layout = Layout::new(&session, NODES_PATH).await;
@@ -219,8 +207,7 @@ pub(super) async fn detail_page(Path(node): Path<u64>, session: Session) -> Page
 }
 
 pub(super) async fn doctor_page(session: Session) -> PageResult {
-    let findings =
-        Operations::diagnose(&session.context, session.caller.clone(), DiagnoseRequest {}).await?.findings;
+    let findings = session.call(Operations::diagnose, DiagnoseRequest {}).await?.findings;
     render(&DoctorPage { layout: Layout::new(&session, NODES_PATH).await, findings })
 }
 

@@ -16,7 +16,7 @@ form! {
 impl Action for TestChannel {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = TestNotificationRequest { name: self.name.clone() };
-        let result = Operations::test_notification(&session.context, session.caller.clone(), request).await?;
+        let result = session.call(Operations::test_notification, request).await?;
         if !result.delivered {
             let message = format!("The test message did not reach {}: {}", self.name, result.failure);
             return Err(Status::failed_precondition(message).into());
@@ -44,7 +44,7 @@ impl Action for RemoveChannel {
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let request = RemoveNotificationRequest { name: self.name.clone() };
-        Operations::remove_notification(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::remove_notification, request).await?;
         Ok(Done::new(format!("The notification channel {} was removed.", self.name)))
     }
 }

@@ -8,7 +8,7 @@ use temps_wire::proto::add_notification_request::Receiver;
 use temps_wire::proto::{AddNotificationRequest, EmailReceiver, SlackReceiver, WebhookReceiver};
 
 use crate::dashboard::forms::{
-    Action, Answer, Button, Done, Edit, Field, Pem, Question, Refusal, Secret, Stored, Text, Verbatim, form,
+    Action, Answer, Button, Done, Edit, Field, Pem, Question, Refusal, Secret, Text, Verbatim, digest, form,
 };
 use crate::dashboard::session::Session;
 use crate::operations::Operations;
@@ -20,7 +20,7 @@ const SECURITY: [(&str, &str); 4] =
 form! {
     pub(super) struct SaveChannel(kind: Kind, stored: Option<&NewChannel>, projects: &[(String, String)]) {
         kind: Kind = Field::hidden(kind),
-        shown: Option<Stored> = Field::hidden(stored.map(Stored::of)),
+        shown: Option<String> = Field::hidden(stored.map(digest)),
         name: String = match stored {
             Some(stored) => Field::hidden(stored.name.clone()),
             None => Field::text("Name").about(&["channel named", "channel's name"]),
@@ -98,7 +98,7 @@ impl Action for SaveChannel {
     async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
         let Some(shown) = &self.shown else { return Ok(None) };
         let name = &self.name;
-        if *shown != Stored::of(find(session, name)?) {
+        if *shown != digest(find(session, name)?) {
             return Err(Refusal::outdated(format!("the channel {name} has been changed meanwhile")));
         }
         let secrets = [
@@ -115,7 +115,6 @@ impl Action for SaveChannel {
     }
 
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
-        let (context, caller) = (&session.context, session.caller.clone());
         let stored = self.shown.as_ref().map(|_| find(session, &self.name)).transpose()?;
         let (name, from) = (self.name.clone(), self.from.clone());
         let request = self.request(stored.as_ref())?;
@@ -130,11 +129,11 @@ impl Action for SaveChannel {
         };
         let advice = "Send a test message to check delivery.";
         if stored.is_some() {
-            let response = Operations::change_notification(context, caller, request.clone()).await;
+            let response = session.call(Operations::change_notification, request.clone()).await;
             let result = format!("The notification channel {name} was changed. {advice}");
             return Ok(Done::unless(response.map_err(beside_address)?.no_change, result));
         }
-        let response = Operations::add_notification(context, caller, request.clone()).await;
+        let response = session.call(Operations::add_notification, request.clone()).await;
         Ok(match response.map_err(beside_address)?.signing_secret {
             secret if secret.is_empty() => {
                 Done::new(format!("The notification channel {name} was added. {advice}"))

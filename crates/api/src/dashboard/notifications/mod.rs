@@ -52,6 +52,5 @@ pub(super) async fn notifications_page(session: Session) -> PageResult {
 }
 
 async fn list(session: &Session) -> Result<Vec<Notification>, tonic::Status> {
-    let request = ListNotificationsRequest {};
-    Ok(Operations::list_notifications(&session.context, session.caller.clone(), request).await?.notifications)
+    Ok(session.call(Operations::list_notifications, ListNotificationsRequest {}).await?.notifications)
 }

@@ -27,7 +27,7 @@ impl Action for ApprovePreview {
         let result =
             format!("Commit {} of pull request {number} of {project} will be built.", short_hash(&commit));
         let request = ApprovePreviewRequest { project, pull_request: number, commit };
-        let response = Operations::approve_preview(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::approve_preview, request).await?;
         Ok(Done::unless(response.no_change, result))
     }
 }
@@ -47,12 +47,8 @@ impl Action for RemovePreview {
         if !list_previews(session).await?.previews.iter().any(is_target) {
             return Err(Refusal::outdated(format!("the preview {target} no longer exists")));
         }
-        let id = session
-            .context
-            .ledger
-            .state()
-            .environment(&target.project, &target.environment)
-            .map(|env| env.id);
+        let state = session.context.ledger.state();
+        let id = state.environment(&target.project, &target.environment).map(|env| env.id);
         let question = Question::new(format!("Remove the preview {target}")).about(id);
         Ok(Some(question.detail("Its volumes are deleted with it.")))
     }
@@ -61,7 +57,7 @@ impl Action for RemovePreview {
         let result = format!("The preview {} is being removed, along with its volumes.", self.target);
         let request =
             RemovePreviewRequest { project: self.target.project, environment: self.target.environment };
-        let response = Operations::remove_preview(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::remove_preview, request).await?;
         Ok(Done::unless(response.no_change, result))
     }
 }
@@ -81,7 +77,7 @@ impl Action for RenewPreviewPassword {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let result = format!("The previews of {} have a new password.", self.project);
         let request = RenewPreviewPasswordRequest { project: self.project };
-        let response = Operations::renew_preview_password(&session.context, session.caller.clone(), request);
+        let response = session.call(Operations::renew_preview_password, request);
         Ok(Done::unless(response.await?.no_change, result))
     }
 }
@@ -96,7 +92,7 @@ impl Action for SyncRepository {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let result = format!("The cluster is checking the repository of {} for changes.", self.project);
         let request = SyncRepositoryRequest { project: self.project };
-        let response = Operations::sync_repository(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::sync_repository, request).await?;
         Ok(Done::unless(response.no_change, result))
     }
 }
@@ -123,7 +119,7 @@ impl Action for DisconnectRepository {
             self.project
         );
         let request = DisconnectRepositoryRequest { project: self.project };
-        let response = Operations::disconnect_repository(&session.context, session.caller.clone(), request);
+        let response = session.call(Operations::disconnect_repository, request);
         Ok(Done::unless(response.await?.no_change, result))
     }
 }

@@ -75,12 +75,11 @@ pub(super) async fn previews_page(session: Session) -> PageResult {
 }
 
 async fn list_previews(session: &Session) -> ApiResult<ListPreviewsResponse> {
-    Operations::list_previews(&session.context, session.caller.clone(), ListPreviewsRequest::default()).await
+    session.call(Operations::list_previews, ListPreviewsRequest::default()).await
 }
 
 async fn list_repositories(session: &Session) -> ApiResult<Vec<Repository>> {
-    let request = ListRepositoriesRequest {};
-    Ok(Operations::list_repositories(&session.context, session.caller.clone(), request).await?.repositories)
+    Ok(session.call(Operations::list_repositories, ListRepositoriesRequest {}).await?.repositories)
 }
 
 async fn find_repository(session: &Session, project: &str) -> ApiResult<Option<Repository>> {

@@ -10,7 +10,7 @@ use tonic::Status;
 use super::find_repository;
 use crate::dashboard::choices::Options;
 use crate::dashboard::forms::{
-    Action, Address, Answer, Button, Done, Edit, Field, Pem, Question, Refusal, Secret, Stored, Text, form,
+    Action, Address, Answer, Button, Done, Edit, Field, Pem, Question, Refusal, Secret, Text, digest, form,
 };
 use crate::dashboard::session::Session;
 use crate::handlers::merge::is_same_server;
@@ -34,15 +34,15 @@ impl Connection {
         Self { root: stored.and_then(|stored| stored.root_cert.clone()), repository }
     }
 
-    fn settings(&self) -> Stored {
+    fn settings(&self) -> String {
         let Repository { url, forge, directory, by, api, app_id, allow_private, .. } = &self.repository;
-        Stored::of((url, forge, directory, by, api, app_id, allow_private, &self.root))
+        digest((url, forge, directory, by, api, app_id, allow_private, &self.root))
     }
 }
 
 form! {
     pub(super) struct SaveRepository(stored: Option<&Connection>, projects: &Options, is_admin: bool) {
-        shown: Option<Stored> = Field::hidden(stored.map(Connection::settings)),
+        shown: Option<String> = Field::hidden(stored.map(Connection::settings)),
         project: String = match stored {
             Some(stored) => Field::hidden(stored.repository.project.clone()),
             None => Field::choice("Project", projects.iter().cloned()),
@@ -227,15 +227,14 @@ impl Action for SaveRepository {
         }
         let stored_root = self.stored(session).await?.and_then(|stored| stored.root);
         let request = self.request(stored_root);
-        let response =
-            Operations::connect_repository(&session.context, session.caller.clone(), request).await?;
+        let response = session.call(Operations::connect_repository, request).await?;
         let repository = await_check(session, &project).await?;
         let failure = &repository.failure;
         if !failure.is_empty() {
             let message = if is_new {
                 // Nothing has been deployed, so the user can correct the form and send it again.
                 let request = DisconnectRepositoryRequest { project };
-                Operations::disconnect_repository(&session.context, session.caller.clone(), request).await?;
+                session.call(Operations::disconnect_repository, request).await?;
                 format!(
                     "The repository was not connected; check its address and the token. It cannot be read: {failure}"
                 )

@@ -24,7 +24,7 @@ impl Action for BackUpVolumes {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let Target { project, environment } = self.target.clone();
         let request = VolumesRequest { project, environment };
-        Operations::back_up_volumes(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::back_up_volumes, request).await?;
         Ok(begun(format!("A backup of the volumes of {}", self.target)))
     }
 }
@@ -68,7 +68,7 @@ impl Action for RestoreVolumes {
         let Target { project, environment } = self.target;
         let backup = self.backup.unwrap_or_default();
         let request = RestoreVolumesRequest { project, environment, backup, node: String::new() };
-        Operations::restore_volumes(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::restore_volumes, request).await?;
         Ok(begun(task))
     }
 }
@@ -105,7 +105,7 @@ impl Action for MoveVolumes {
         let task = format!("The move of {}", self.route());
         let Target { project, environment } = self.target;
         let request = MoveVolumesRequest { project, environment, node: self.node.unwrap_or_default() };
-        Operations::move_volumes(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::move_volumes, request).await?;
         Ok(begun(task))
     }
 }
@@ -138,8 +138,7 @@ impl Action for CancelVolumeTask {
         let text = format!("The {} of the volumes of {} was cancelled.", self.kind, self.target);
         let Target { project, environment } = self.target;
         let request = VolumesRequest { project, environment };
-        let changed =
-            Operations::cancel_volume_task(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::cancel_volume_task, request).await?;
         Ok(Done::unless(changed.no_change, text))
     }
 }
@@ -189,7 +188,7 @@ impl Action for AdoptVolume {
             volume: self.volume,
             name: self.name.unwrap_or_default(),
         };
-        Operations::adopt_volume(&session.context, session.caller.clone(), request).await?;
+        session.call(Operations::adopt_volume, request).await?;
         Ok(begun(task))
     }
 }
@@ -210,7 +209,7 @@ impl Action for RemoveVolume {
     async fn run(self, session: &Session, _: Answer) -> Result<Done, Refusal> {
         let text = format!("The volume v{} of {} was removed.", self.volume, self.target);
         let request = RemoveVolumeRequest { project: self.target.project, volume: self.volume };
-        let changed = Operations::remove_volume(&session.context, session.caller.clone(), request).await?;
+        let changed = session.call(Operations::remove_volume, request).await?;
         Ok(Done::unless(changed.no_change, text))
     }
 }

@@ -48,11 +48,8 @@ struct VolumesPage {
     target: Target,
 }
 
-pub(super) async fn list_page(
-    Path((project, environment)): Path<(String, String)>,
-    session: Session,
-) -> PageResult {
-    let (tabs, target) = (Tabs::new(&project, &environment, "volumes"), Target::new(&project, &environment));
+pub(super) async fn list_page(Path(target): Path<Target>, session: Session) -> PageResult {
+    let tabs = target.tabs("volumes");
     let (env, _) = load_environment(&session, &tabs).await?;
     let ListVolumesResponse { environments: sets, kept } = list(&session, &target).await?;
     let mounted_names = sets
@@ -74,12 +71,7 @@ pub(super) async fn list_page(
 
 async fn list(session: &Session, target: &Target) -> ApiResult<ListVolumesResponse> {
     let Target { project, environment } = target.clone();
-    Operations::list_volumes(
-        &session.context,
-        session.caller.clone(),
-        ListVolumesRequest { project, environment },
-    )
-    .await
+    session.call(Operations::list_volumes, ListVolumesRequest { project, environment }).await
 }
 
 /// Whether the newest backup is unavailable while an older one is available. The user must then choose.
