@@ -12,17 +12,15 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use temps_core::backups::status::{self, BackupSubject};
 use temps_core::model::{
-    ClusterState, Environment, EnvironmentId, LATENCY_BUCKETS, NodeId, NodeStatus, ReleaseCounts, Role,
-    Traffic,
+    ClusterState, EnvironmentId, LATENCY_BUCKETS, NodeId, NodeStatus, ReleaseCounts, Role, Traffic,
 };
 use temps_core::problems::Owner;
 use temps_core::routing::table::EdgeReport;
 
-use crate::auth::authenticate::Credentials;
 use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
-use crate::http::extract::grpc_request;
+use crate::http::extract;
 use crate::problems::Observed;
 use crate::views;
 
@@ -30,14 +28,9 @@ use crate::views;
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(crate) async fn scrape(State(context): State<ApiContext>, head: Parts) -> impl IntoResponse {
-    let auth_result = match grpc_request(&head, ()).and_then(|request| Credentials::from_request(&request)) {
-        Ok(credentials) => context.authenticate(credentials, Role::Viewer).await,
-        Err(status) => Err(status),
-    };
-    let auth_result = auth_result.and_then(|caller| {
-        context
-            .authorize(&caller, Role::Viewer, Scope::Cluster, "reading the metrics of a node")
-            .map(|()| caller)
+    let auth_result = extract::authenticate(&context, &head, Role::Viewer).await.and_then(|caller| {
+        context.authorize(&caller, Role::Viewer, Scope::Cluster, "reading the metrics of a node")?;
+        Ok(caller)
     });
     let caller = match auth_result {
         Ok(caller) => caller,
@@ -85,8 +78,8 @@ fn write_request_metrics(writer: &mut MetricsWriter, state: &ClusterState, edge:
     let environments: Vec<_> =
         edge.traffic.iter().filter_map(|(id, m)| Some((project_and_environment(state, *id)?, m))).collect();
     writer.write_header("temps_requests_total", "counter", "Client requests to this node's edge.");
-    for ((project, environment), metrics) in &environments {
-        let labels = [("project", project.as_str()), ("environment", environment)];
+    for &((project, environment), metrics) in &environments {
+        let labels = [("project", project), ("environment", environment)];
         writer.write_sample("temps_requests_total", &labels, metrics.traffic.requests);
     }
     writer.write_header(
@@ -94,7 +87,7 @@ fn write_request_metrics(writer: &mut MetricsWriter, state: &ClusterState, edge:
         "counter",
         "Failed client requests to this node's edge, by cause.",
     );
-    for ((project, environment), metrics) in &environments {
+    for &((project, environment), metrics) in &environments {
         let traffic = metrics.traffic;
         for (cause, n) in [
             ("app_5xx", traffic.app_errors),
@@ -105,24 +98,24 @@ fn write_request_metrics(writer: &mut MetricsWriter, state: &ClusterState, edge:
             ("unanswered", traffic.unanswered),
             ("overloaded", traffic.overloaded),
         ] {
-            let labels = [("project", project.as_str()), ("environment", environment), ("cause", cause)];
+            let labels = [("project", project), ("environment", environment), ("cause", cause)];
             writer.write_sample("temps_failed_requests_total", &labels, n);
         }
     }
     let name = "temps_response_seconds";
     let help_text = "Time to first byte of responses from instances on this node; the sum is estimated from bucket midpoints.";
     writer.write_header(name, "histogram", help_text);
-    for ((project, environment), metrics) in &environments {
+    for &((project, environment), metrics) in &environments {
         let mut totals = ReleaseCounts::default();
         metrics.releases.values().for_each(|counts| totals.add(counts));
         let mut cumulative_count = 0;
         for (bucket, bound) in (0_u8..).zip(LATENCY_BUCKETS) {
             cumulative_count += totals.latency.0.get(&bucket).copied().unwrap_or_default();
             let upper_bound = format!("{}.{:03}", bound / 1_000, bound % 1_000);
-            let labels = [("project", project.as_str()), ("environment", environment), ("le", &upper_bound)];
+            let labels = [("project", project), ("environment", environment), ("le", &upper_bound)];
             writer.write_sample(&format!("{name}_bucket"), &labels, cumulative_count);
         }
-        let labels = [("project", project.as_str()), ("environment", environment), ("le", "+Inf")];
+        let labels = [("project", project), ("environment", environment), ("le", "+Inf")];
         writer.write_sample(&format!("{name}_bucket"), &labels, totals.latency.count());
         let estimated_sum = totals.latency.estimated_sum();
         let estimated_sum = format!("{}.{:03}", estimated_sum / 1_000, estimated_sum % 1_000);
@@ -162,18 +155,17 @@ fn write_disruption_metrics(writer: &mut MetricsWriter, state: &ClusterState, ed
         edge.traffic.iter().filter_map(|(id, m)| Some((project_and_environment(state, *id)?, m))).collect();
     for (name, help, value) in environment_counters {
         writer.write_header(name, "counter", help);
-        for ((project, environment), metrics) in &environments {
-            let labels = [("project", project.as_str()), ("environment", environment)];
+        for &((project, environment), metrics) in &environments {
+            let labels = [("project", project), ("environment", environment)];
             writer.write_sample(name, &labels, value(&metrics.traffic));
         }
     }
     for (name, help, value) in release_counters {
         writer.write_header(name, "counter", help);
-        for ((project, environment), metrics) in &environments {
+        for &((project, environment), metrics) in &environments {
             for (release, counts) in &metrics.releases {
                 let release = release.to_string();
-                let labels =
-                    [("project", project.as_str()), ("environment", environment), ("release", &release)];
+                let labels = [("project", project), ("environment", environment), ("release", &release)];
                 writer.write_sample(name, &labels, value(counts));
             }
         }
@@ -191,31 +183,26 @@ fn write_in_flight_metrics(writer: &mut MetricsWriter, state: &ClusterState, edg
         let Some((project, environment)) = project_and_environment(state, *id) else { continue };
         for (release, n) in releases {
             let release = release.to_string();
-            let labels =
-                [("project", project.as_str()), ("environment", &environment), ("release", &release)];
+            let labels = [("project", project), ("environment", environment), ("release", &release)];
             writer.write_sample(name, &labels, *n);
         }
     }
 }
 
 fn write_instance_metrics(writer: &mut MetricsWriter, state: &ClusterState, node: NodeId) {
-    let mut counts = BTreeMap::<(String, String, String, &str), u64>::new();
+    let mut counts = BTreeMap::<_, u64>::new();
     for instance in state.instances_on(node).filter(|i| i.occupies_node()) {
         let Some((project, environment)) = project_and_environment(state, instance.environment) else {
             continue;
         };
-        let key = (project, environment, instance.process.clone(), views::instance_state(instance).as_str());
+        let key = (project, environment, instance.process.as_str(), views::instance_state(instance).as_str());
         *counts.entry(key).or_default() += 1;
     }
     writer.write_header("temps_instances", "gauge", "Instances on this node.");
-    for ((project, environment, process, instance_state), n) in &counts {
-        let labels = [
-            ("project", project.as_str()),
-            ("environment", environment),
-            ("process", process),
-            ("state", instance_state),
-        ];
-        writer.write_sample("temps_instances", &labels, *n);
+    for ((project, environment, process, status), n) in counts {
+        let labels =
+            [("project", project), ("environment", environment), ("process", process), ("state", status)];
+        writer.write_sample("temps_instances", &labels, n);
     }
 }
 
@@ -264,10 +251,8 @@ fn write_certificate_metrics(writer: &mut MetricsWriter, state: &ClusterState) {
     }
 }
 
-fn project_and_environment(state: &ClusterState, id: EnvironmentId) -> Option<(String, String)> {
-    let environment: &Environment = state.environments.get(&id)?;
-    let project = state.projects.get(&environment.project)?;
-    Some((project.name.clone(), environment.name.clone()))
+fn project_and_environment(state: &ClusterState, id: EnvironmentId) -> Option<(&str, &str)> {
+    Some((state.project_of_environment(id)?, &state.environments.get(&id)?.name))
 }
 
 /// Writes metrics in the Prometheus text format.

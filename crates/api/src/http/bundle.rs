@@ -15,7 +15,6 @@ use tonic::Status;
 use super::openapi::ApiDoc;
 use super::problem::HttpError;
 use super::{extract, json_response};
-use crate::auth::authenticate::Credentials;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::deployments::bundles;
@@ -38,9 +37,7 @@ async fn upload(
     request: Request,
 ) -> Result<Response, HttpError> {
     let (head, body) = request.into_parts();
-    let caller = context
-        .authenticate(Credentials::from_request(&extract::grpc_request(&head, ())?)?, Role::Deployer)
-        .await?;
+    let caller = extract::authenticate(&context, &head, Role::Deployer).await?;
     context.authorize(&caller, Role::Deployer, Scope::Anywhere, "deploying")?;
     let length = head.headers.get(CONTENT_LENGTH).and_then(|n| n.to_str().ok()?.parse().ok());
     let bytes =

@@ -17,7 +17,6 @@ use tonic::Status;
 use super::openapi::{ApiDoc, ParamSource};
 use super::problem::HttpError;
 use super::{extract, json_response, read_request};
-use crate::auth::authenticate::Credentials;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::deployments::images;
@@ -114,8 +113,7 @@ async fn to_grpc_request(
 /// Builds the gRPC request. What the body leaves out stays empty in it.
 async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) -> ApiResult<DeployRequest> {
     // Authorize before an image is pulled.
-    let credentials = Credentials::from_request(&extract::grpc_request(head, ())?)?;
-    let caller = context.authenticate(credentials, Role::Deployer).await?;
+    let caller = extract::authenticate(context, head, Role::Deployer).await?;
     context.authorize(&caller, Role::Deployer, Scope::Project(&body.project), "deploying")?;
     let source = match (body.image, body.bundle) {
         (Some(_), Some(_)) => {

@@ -6,10 +6,14 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use temps_core::model::Role;
 use temps_wire::client::IDEMPOTENCY_KEY_HEADER;
 use temps_wire::serve::PeerAddress;
 use tonic::Status;
 
+use crate::auth::authenticate::Credentials;
+use crate::auth::caller::Caller;
+use crate::context::ApiContext;
 use crate::result::ApiResult;
 
 /// Name of the header that makes a retried write take effect only once.
@@ -24,10 +28,8 @@ const MAX_JSON_VALUES: usize = 50_000;
 
 /// Parses a message from the path parameters and the query string. A list is a repeated parameter.
 pub(crate) fn from_query<T: DeserializeOwned>(path: &RawPathParams, query: Option<&str>) -> ApiResult<T> {
-    let pairs: Vec<(String, String)> = match serde_urlencoded::from_str(query.unwrap_or_default()) {
-        Ok(pairs) => pairs,
-        Err(e) => return Err(Status::invalid_argument(format!("the query string cannot be parsed: {e}"))),
-    };
+    let pairs: Vec<(String, String)> = serde_urlencoded::from_str(query.unwrap_or_default())
+        .map_err(|e| Status::invalid_argument(format!("the query string cannot be parsed: {e}")))?;
     let path = path.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
     let params: Vec<_> = path.chain(pairs).collect();
     let encoded_params = serde_urlencoded::to_string(params).map_err(|e| Status::internal(e.to_string()))?;
@@ -71,11 +73,8 @@ pub(crate) fn json_fields(head: &Parts, body: &Bytes) -> ApiResult<Map<String, V
     }
     // Require the JSON content type to prevent CSRF. Browsers can send form and plain text bodies
     // cross-origin without a preflight.
-    let content_type = head
-        .headers
-        .get(CONTENT_TYPE)
-        .and_then(|content_type| content_type.to_str().ok())
-        .unwrap_or_default();
+    let content_type =
+        head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let content_type = content_type.split(';').next().unwrap_or_default().trim();
     if !content_type.eq_ignore_ascii_case("application/json") {
         return Err(Status::invalid_argument(
@@ -125,4 +124,9 @@ pub(crate) fn grpc_request<T>(head: &Parts, message: T) -> ApiResult<tonic::Requ
         request.metadata_mut().insert(name, value);
     }
     Ok(request)
+}
+
+/// Authenticates a request that does not go through the gRPC service. The caller must still be authorized.
+pub(crate) async fn authenticate(context: &ApiContext, head: &Parts, min_role: Role) -> ApiResult<Caller> {
+    context.authenticate(Credentials::from_request(&grpc_request(head, ())?)?, min_role).await
 }

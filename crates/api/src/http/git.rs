@@ -20,7 +20,6 @@ use tonic::{Code, Status};
 
 use super::extract;
 use super::problem::{HttpError, http_status};
-use crate::auth::authenticate::Credentials;
 use crate::backends::PushStage;
 use crate::context::ApiContext;
 use crate::handlers::projects::pushes;
@@ -89,9 +88,7 @@ async fn receive_push(
 ) -> ApiResult<ApiStream<Bytes>> {
     let token = password_as_bearer(&head.headers)?;
     head.headers.insert(AUTHORIZATION, token);
-    let caller = context
-        .authenticate(Credentials::from_request(&extract::grpc_request(&head, ())?)?, Role::Deployer)
-        .await?;
+    let caller = extract::authenticate(context, &head, Role::Deployer).await?;
     let (project, directory) = path.split_once('/').unwrap_or((path, ""));
     let project = project.strip_suffix(".git").unwrap_or(project);
     let lines = pushes::receive(context, &caller, (project, directory), part, input).await?;

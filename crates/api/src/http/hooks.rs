@@ -26,6 +26,7 @@ use tracing::debug;
 use crate::auth::security_log::Refusal;
 use crate::context::ApiContext;
 use crate::dashboard::session::client_address;
+use crate::handlers::merge;
 
 /// Maximum webhook payload size. Git hosts send a few hundred KiB at most.
 pub(crate) const MAX_BODY_BYTES: usize = 4 << 20;
@@ -125,8 +126,7 @@ async fn receive_webhook(
 
 pub(crate) fn signing_secret(context: &ApiContext, state: &ClusterState, project: &str) -> Option<String> {
     let repository = state.repositories.get(&state.project(project)?.id)?;
-    let plaintext = Seal::from_identity(&context.identity).open(CHANNEL_PURPOSE, &repository.secret).ok()?;
-    serde_json::from_str::<RepositorySecret>(&plaintext).ok()?.webhook_key
+    merge::open::<RepositorySecret>(context, CHANNEL_PURPOSE, &repository.secret)?.webhook_key
 }
 
 /// Returns how long to wait before requesting a poll, or `None` if a postponed poll covers this webhook.

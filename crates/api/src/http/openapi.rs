@@ -37,17 +37,15 @@ impl ApiDoc {
         &mut self,
         method: &str,
         path: &str,
-        operation_id: &str,
+        id: &str,
         source: ParamSource,
         tag: &str,
         summary: &str,
     ) {
-        let response = ResponseBuilder::new().description("Success");
-        let response = response.content("application/json", self.schema_ref::<B>());
+        let response = self.json_response::<B>();
         let fields = non_path_fields::<A>(path);
         self.register_nested::<A>();
-        let mut operation =
-            self.base_operation(path, operation_id, tag, summary).response("200", response.build());
+        let mut operation = base_operation(path, id, tag, summary, response);
         if source == ParamSource::query {
             operation = operation.parameters(Some(query_params(&fields)));
         } else {
@@ -63,11 +61,11 @@ impl ApiDoc {
     pub(super) fn add_get_stream<A: ToSchema, B: ToSchema>(
         &mut self,
         path: &str,
-        operation_id: &str,
+        id: &str,
         tag: &str,
         summary: &str,
     ) {
-        let operation = self.event_operation::<B>(path, operation_id, tag, summary);
+        let operation = base_operation(path, id, tag, summary, self.event_response::<B>());
         self.add("get", path, operation.parameters(Some(query_params(&non_path_fields::<A>(path)))));
     }
 
@@ -75,72 +73,37 @@ impl ApiDoc {
     pub(super) fn add_post_stream<A: ToSchema, B: ToSchema>(
         &mut self,
         path: &str,
-        operation_id: &str,
+        id: &str,
         tag: &str,
         summary: &str,
     ) {
         self.register_nested::<A>();
-        let operation = self.event_operation::<B>(path, operation_id, tag, summary);
+        let operation = base_operation(path, id, tag, summary, self.event_response::<B>());
         self.add("post", path, operation.request_body(Some(json_body(non_path_fields::<A>(path)))));
     }
 
-    fn event_operation<B: ToSchema>(
-        &mut self,
-        path: &str,
-        operation_id: &str,
-        tag: &str,
-        summary: &str,
-    ) -> OperationBuilder {
+    fn event_response<B: ToSchema>(&mut self) -> ResponseBuilder {
         self.register::<B>();
         let text = ContentBuilder::new().schema(Some(ObjectBuilder::new().schema_type(Type::String).build()));
         let description = format!("Server-sent events, each containing a JSON-encoded {}", B::name());
-        let response =
-            ResponseBuilder::new().description(description).content("text/event-stream", text.build());
-        self.base_operation(path, operation_id, tag, summary).response("200", response.build())
+        ResponseBuilder::new().description(description).content("text/event-stream", text.build())
     }
 
     /// Adds an operation that accepts a file upload.
-    pub(super) fn add_upload<B: ToSchema>(
-        &mut self,
-        path: &str,
-        operation_id: &str,
-        tag: &str,
-        summary: &str,
-    ) {
-        let response = ResponseBuilder::new().description("Success");
-        let response = response.content("application/json", self.schema_ref::<B>());
+    pub(super) fn add_upload<B: ToSchema>(&mut self, path: &str, id: &str, tag: &str, summary: &str) {
+        let response = self.json_response::<B>();
         let body = RequestBodyBuilder::new().content("application/octet-stream", binary_content()).build();
-        let operation =
-            self.base_operation(path, operation_id, tag, summary).response("200", response.build());
+        let operation = base_operation(path, id, tag, summary, response);
         self.add("put", path, operation.request_body(Some(body)));
     }
 
     /// Adds an operation that responds with a file.
-    pub(super) fn add_download(&mut self, path: &str, operation_id: &str, tag: &str, summary: &str) {
+    pub(super) fn add_download(&mut self, path: &str, id: &str, tag: &str, summary: &str) {
         let response = ResponseBuilder::new()
             .description("The file")
             .content("application/octet-stream", binary_content());
-        let operation =
-            self.base_operation(path, operation_id, tag, summary).response("200", response.build());
+        let operation = base_operation(path, id, tag, summary, response);
         self.add("get", path, operation);
-    }
-
-    fn base_operation(&self, path: &str, operation_id: &str, tag: &str, summary: &str) -> OperationBuilder {
-        let error = ContentBuilder::new().schema(Some(Ref::from_schema_name(Problem::name()))).build();
-        let error = ResponseBuilder::new().description("Error").content(PROBLEM_CONTENT_TYPE, error).build();
-        OperationBuilder::new()
-            .operation_id(Some(operation_id))
-            .tag(tag)
-            .summary(Some(summary))
-            .parameters(Some(path_params(path).map(|name| {
-                let schema = match NUMERIC_PARAMS.contains(&name) {
-                    true => u64::schema(),
-                    false => String::schema(),
-                };
-                let parameter = ParameterBuilder::new().name(name).parameter_in(ParameterIn::Path);
-                parameter.required(Required::True).schema(Some(schema)).build()
-            })))
-            .response("default", error)
     }
 
     fn add(&mut self, method: &str, path: &str, operation: OperationBuilder) {
@@ -167,10 +130,36 @@ impl ApiDoc {
         self.schemas.extend(nested_schemas);
     }
 
-    fn schema_ref<T: ToSchema>(&mut self) -> utoipa::openapi::Content {
+    fn json_response<T: ToSchema>(&mut self) -> ResponseBuilder {
         self.register::<T>();
-        ContentBuilder::new().schema(Some(Ref::from_schema_name(T::name()))).build()
+        let content = ContentBuilder::new().schema(Some(Ref::from_schema_name(T::name()))).build();
+        ResponseBuilder::new().description("Success").content("application/json", content)
     }
+}
+
+fn base_operation(
+    path: &str,
+    id: &str,
+    tag: &str,
+    summary: &str,
+    success: ResponseBuilder,
+) -> OperationBuilder {
+    let error = ContentBuilder::new().schema(Some(Ref::from_schema_name(Problem::name()))).build();
+    let error = ResponseBuilder::new().description("Error").content(PROBLEM_CONTENT_TYPE, error).build();
+    OperationBuilder::new()
+        .operation_id(Some(id))
+        .tag(tag)
+        .summary(Some(summary))
+        .parameters(Some(path_params(path).map(|name| {
+            let schema = match NUMERIC_PARAMS.contains(&name) {
+                true => u64::schema(),
+                false => String::schema(),
+            };
+            let parameter = ParameterBuilder::new().name(name).parameter_in(ParameterIn::Path);
+            parameter.required(Required::True).schema(Some(schema)).build()
+        })))
+        .response("default", error)
+        .response("200", success.build())
 }
 
 fn binary_content() -> utoipa::openapi::Content {

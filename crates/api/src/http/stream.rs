@@ -23,7 +23,6 @@ use tonic::Status;
 use super::openapi::ApiDoc;
 use super::problem::HttpError;
 use super::{extract, read_request};
-use crate::auth::authenticate::Credentials;
 use crate::context::ApiContext;
 use crate::handlers::deployments::commands;
 use crate::result::{ApiResult, ApiStream};
@@ -112,9 +111,7 @@ async fn run_command(
 ) -> Result<Response, HttpError> {
     let (head, body) = read_request(request).await?;
     let start: StartCommand = extract::from_body(&path, &head, &body)?;
-    let caller = context
-        .authenticate(Credentials::from_request(&extract::grpc_request(&head, ())?)?, Role::Deployer)
-        .await?;
+    let caller = extract::authenticate(&context, &head, Role::Deployer).await?;
     let lines = commands::run(&context, &caller, start, futures_util::stream::empty().boxed()).await?;
     Ok(sse_response(lines, |_: &CommandOutput| None))
 }
@@ -149,9 +146,7 @@ fn sse_response<T: Serialize + 'static>(
             }
         })
     });
-    let mut response =
-        Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL)).into_response();
+    let events = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL));
     // Tell reverse proxies not to buffer the stream.
-    response.headers_mut().insert("x-accel-buffering", http::HeaderValue::from_static("no"));
-    response
+    ([("x-accel-buffering", "no")], events).into_response()
 }
