@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use temps_core::command::{Command, Outcome, Reply};
+use temps_core::command::{Command, Reply};
 use temps_core::model::{ClusterState, Node};
 use temps_core::names;
 use temps_core::routing::table::EdgeReport;
@@ -28,7 +28,7 @@ use crate::backends::{
     Artifacts, BuildLogs, Commands, EngineCheck, Images, LogSource, Membership, MetricsHistory, Repositories,
     Volumes,
 };
-use crate::refusal::{ledger_status, rejection_status};
+use crate::refusal::{is_unchanged, ledger_status, rejection_status};
 use crate::result::ApiResult;
 
 /// How long a best-effort read waits for the quorum before falling back to local state.
@@ -225,8 +225,7 @@ impl ApiContext {
 
     /// Proposes a command that does not create a resource. Returns `true` if the command changed nothing.
     pub(crate) async fn propose_change(&self, caller: &Caller, command: Command) -> ApiResult<bool> {
-        let reply = self.propose(caller, command).await?;
-        Ok(matches!(reply.outcome, Outcome::NoChange(_)))
+        is_unchanged(&self.write(caller, command).await?)
     }
 
     /// Generates a secret. If the caller has an idempotency key, the secret is derived from that key, so that

@@ -24,7 +24,7 @@ pub(crate) fn check_max_len(label: &str, text: &str, max_bytes: usize) -> ApiRes
 
 pub(crate) fn check_names<'a>(
     label: &str,
-    names: impl ExactSizeIterator<Item = &'a String>,
+    mut names: impl ExactSizeIterator<Item = &'a String>,
 ) -> ApiResult<()> {
     if names.len() > MAX_NAMES {
         return Err(Status::invalid_argument(format!(
@@ -32,10 +32,7 @@ pub(crate) fn check_names<'a>(
             names.len()
         )));
     }
-    for name in names {
-        check_text_length(label, name)?;
-    }
-    Ok(())
+    names.try_for_each(|name| check_text_length(label, name))
 }
 
 pub(crate) fn check_environment(project: &str, environment: &str) -> ApiResult<()> {

@@ -68,7 +68,7 @@ impl Peer for PeerService {
     async fn fetch_artifact(
         &self,
         request: Request<FetchArtifactRequest>,
-    ) -> Result<Response<Self::FetchArtifactStream>, Status> {
+    ) -> ApiResult<Response<Self::FetchArtifactStream>> {
         let node = self.authenticate(&request)?;
         let FetchArtifactRequest { digest, offset, record_uploader, require_uploader, header_only } =
             request.into_inner();
@@ -89,23 +89,14 @@ impl Peer for PeerService {
     async fn store_artifact(
         &self,
         request: Request<Streaming<ArtifactChunk>>,
-    ) -> Result<Response<StoreArtifactResponse>, Status> {
+    ) -> ApiResult<Response<StoreArtifactResponse>> {
         self.authenticate(&request)?;
         let upload = transfer::receive(request.into_inner()).await?;
-        if self.context.artifacts.has(&upload.digest).await {
-            transfer::discard(upload).await?;
-        } else {
-            let digest = upload.digest.clone();
-            let result = self.context.artifacts.store(&digest, upload.bytes, upload.content).await;
-            result.map_err(|e| store_status(&e))?;
-        }
+        transfer::store(&*self.context.artifacts, upload).await?;
         Ok(Response::new(StoreArtifactResponse {}))
     }
 
-    async fn index_bundle(
-        &self,
-        request: Request<IndexBundleRequest>,
-    ) -> Result<Response<BundleBase>, Status> {
+    async fn index_bundle(&self, request: Request<IndexBundleRequest>) -> ApiResult<Response<BundleBase>> {
         self.authenticate(&request)?;
         deltas::index(&self.context.artifacts, request.into_inner().digest).await.map(Response::new)
     }
@@ -113,7 +104,7 @@ impl Peer for PeerService {
     async fn fetch_delta(
         &self,
         request: Request<FetchDeltaRequest>,
-    ) -> Result<Response<Self::FetchDeltaStream>, Status> {
+    ) -> ApiResult<Response<Self::FetchDeltaStream>> {
         self.authenticate(&request)?;
         deltas::fetch::serve(&self.context.artifacts, request.into_inner()).map(Response::new)
     }
@@ -121,7 +112,7 @@ impl Peer for PeerService {
     async fn store_delta(
         &self,
         request: Request<Streaming<StoreDeltaRequest>>,
-    ) -> Result<Response<PutBundleResponse>, Status> {
+    ) -> ApiResult<Response<PutBundleResponse>> {
         self.authenticate(&request)?;
         deltas::upload::store_for_peer(&self.context, request.into_inner()).await.map(Response::new)
     }
@@ -129,7 +120,7 @@ impl Peer for PeerService {
     async fn instance_logs(
         &self,
         request: Request<InstanceLogsRequest>,
-    ) -> Result<Response<Self::InstanceLogsStream>, Status> {
+    ) -> ApiResult<Response<Self::InstanceLogsStream>> {
         self.authenticate(&request)?;
         let InstanceLogsRequest { instances, follow, tail } = request.into_inner();
         let instances = instances.into_iter().map(InstanceId).collect();
@@ -140,7 +131,7 @@ impl Peer for PeerService {
     async fn run_command(
         &self,
         request: Request<Streaming<CommandInput>>,
-    ) -> Result<Response<Self::RunCommandStream>, Status> {
+    ) -> ApiResult<Response<Self::RunCommandStream>> {
         self.authenticate(&request)?;
         Ok(Response::new(commands::run_locally(&self.context, request.into_inner())))
     }
@@ -148,7 +139,7 @@ impl Peer for PeerService {
     async fn build_lines(
         &self,
         request: Request<BuildLinesRequest>,
-    ) -> Result<Response<Self::BuildLinesStream>, Status> {
+    ) -> ApiResult<Response<Self::BuildLinesStream>> {
         self.authenticate(&request)?;
         let BuildLinesRequest { deployment, follow, tail } = request.into_inner();
         let id = DeploymentId(deployment);
@@ -160,15 +151,12 @@ impl Peer for PeerService {
     async fn node_history(
         &self,
         request: Request<NodeHistoryRequest>,
-    ) -> Result<Response<NodeHistoryResponse>, Status> {
+    ) -> ApiResult<Response<NodeHistoryResponse>> {
         self.authenticate(&request)?;
         history::local_history(&self.context, request.into_inner()).await.map(Response::new)
     }
 
-    async fn node_usage(
-        &self,
-        request: Request<NodeUsageRequest>,
-    ) -> Result<Response<NodeUsageResponse>, Status> {
+    async fn node_usage(&self, request: Request<NodeUsageRequest>) -> ApiResult<Response<NodeUsageResponse>> {
         self.authenticate(&request)?;
         usage::local_usage(&self.context, request.into_inner()).await.map(Response::new)
     }
@@ -176,23 +164,17 @@ impl Peer for PeerService {
     async fn node_traffic(
         &self,
         request: Request<NodeTrafficRequest>,
-    ) -> Result<Response<NodeTrafficResponse>, Status> {
+    ) -> ApiResult<Response<NodeTrafficResponse>> {
         self.authenticate(&request)?;
         Ok(Response::new(traffic::local_traffic(&self.context, request.into_inner()).await))
     }
 
-    async fn check_node(
-        &self,
-        request: Request<CheckNodeRequest>,
-    ) -> Result<Response<CheckNodeResponse>, Status> {
+    async fn check_node(&self, request: Request<CheckNodeRequest>) -> ApiResult<Response<CheckNodeResponse>> {
         self.authenticate(&request)?;
         Ok(Response::new(ports::check_peers(&self.context).await))
     }
 
-    async fn find_image(
-        &self,
-        request: Request<FindImageRequest>,
-    ) -> Result<Response<FindImageResponse>, Status> {
+    async fn find_image(&self, request: Request<FindImageRequest>) -> ApiResult<Response<FindImageResponse>> {
         self.authenticate(&request)?;
         let FindImageRequest { reference, pull } = request.into_inner();
         validate::check_image_reference(&reference)?;

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use temps_core::command::Rejection;
+use temps_core::command::{Outcome, Rejection, Reply};
 use temps_ledger::LedgerError;
 use tonic::Status;
 
@@ -42,4 +42,10 @@ pub(crate) fn store_status(error: &io::Error) -> Status {
         }
         _ => Status::internal(format!("bundle storage error: {error}")),
     }
+}
+
+/// Returns whether the command has changed nothing, or the status of its rejection.
+pub(crate) fn is_unchanged(reply: &Reply) -> Result<bool, Status> {
+    reply.result().map_err(|rejection| rejection_status(&rejection))?;
+    Ok(matches!(reply.outcome, Outcome::NoChange(_)))
 }

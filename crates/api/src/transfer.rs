@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio_util::io::ReaderStream;
 use tonic::Status;
 
-use crate::backends::StoredArtifact;
+use crate::backends::{Artifacts, StoredArtifact};
 use crate::limits;
 use crate::result::{ApiResult, ApiStream};
 
@@ -56,11 +56,7 @@ pub(crate) async fn receive<C: Chunk>(
     limits::check_bundle(&digest, bytes)?;
     let remaining_data =
         chunks.map(|chunk| chunk.map(|chunk| chunk.into_parts().2).map_err(io::Error::other));
-    Ok(verify_incoming_artifact(
-        &digest,
-        bytes,
-        stream::once(async { Ok(data) }).chain(remaining_data).boxed(),
-    ))
+    Ok(verify_incoming_artifact(&digest, bytes, stream::iter([Ok(data)]).chain(remaining_data).boxed()))
 }
 
 /// Wraps `content` so that it is verified against `digest` and `bytes`.
@@ -69,7 +65,19 @@ pub(crate) fn verify_incoming_artifact(
     bytes: u64,
     content: BoxStream<'static, io::Result<Bytes>>,
 ) -> IncomingArtifact {
-    IncomingArtifact { digest: digest.to_owned(), bytes, content: verify_stream(digest, bytes, content) }
+    let verifier =
+        DigestVerifier { content, digest: digest.to_owned(), remaining_bytes: bytes, hasher: Sha256::new() };
+    let content = stream::try_unfold(verifier, |mut verifier| async {
+        let Some(data) = verifier.content.try_next().await? else {
+            return verifier.finish().map(|()| None);
+        };
+        let remaining_bytes = verifier.remaining_bytes.checked_sub(data.len() as u64);
+        verifier.remaining_bytes = remaining_bytes
+            .ok_or_else(|| invalid_data_error("the bundle is larger than its declared size"))?;
+        verifier.hasher.update(&data);
+        Ok(Some((data, verifier)))
+    });
+    IncomingArtifact { digest: digest.to_owned(), bytes, content: content.boxed() }
 }
 
 /// Runs a call to another node with a timeout that grows with the bundle's size, `bytes`.
@@ -80,9 +88,13 @@ pub(crate) async fn with_timeout<T>(bytes: u64, call: impl Future<Output = ApiRe
         .map_err(|_| Status::deadline_exceeded("timed out copying the bundle"))?
 }
 
-/// Reads and discards the content, so that the sender can finish.
-pub(crate) async fn discard(incoming: IncomingArtifact) -> ApiResult<()> {
-    let result = incoming.content.try_for_each(|_| async { Ok(()) }).await;
+/// Stores an upload. If the artifact is already stored, the upload is still read and verified, because only
+/// its content proves that the sender has the artifact.
+pub(crate) async fn store(artifacts: &dyn Artifacts, incoming: IncomingArtifact) -> ApiResult<()> {
+    let result = match artifacts.has(&incoming.digest).await {
+        true => incoming.content.try_for_each(|_| async { Ok(()) }).await,
+        false => artifacts.store(&incoming.digest, incoming.bytes, incoming.content).await,
+    };
     result.map_err(|e| crate::refusal::store_status(&e))
 }
 
@@ -91,28 +103,6 @@ struct DigestVerifier {
     digest: String,
     remaining_bytes: u64,
     hasher: Sha256,
-}
-
-fn verify_stream(
-    digest: &str,
-    bytes: u64,
-    content: BoxStream<'static, io::Result<Bytes>>,
-) -> BoxStream<'static, io::Result<Bytes>> {
-    let verifier =
-        DigestVerifier { content, digest: digest.to_owned(), remaining_bytes: bytes, hasher: Sha256::new() };
-    stream::try_unfold(verifier, |mut verifier| async {
-        let Some(data) = verifier.content.try_next().await? else {
-            return verifier.finish().map(|()| None);
-        };
-        let length = data.len() as u64;
-        verifier.remaining_bytes = verifier
-            .remaining_bytes
-            .checked_sub(length)
-            .ok_or_else(|| invalid_data_error("the bundle is larger than its declared size"))?;
-        verifier.hasher.update(&data);
-        Ok(Some((data, verifier)))
-    })
-    .boxed()
 }
 
 impl DigestVerifier {

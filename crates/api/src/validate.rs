@@ -71,17 +71,11 @@ pub(crate) fn decode_spec(encoded: &[u8]) -> ApiResult<Spec> {
         Schedule::parse(&job.schedule.expression, &job.schedule.timezone)
             .map_err(|error| invalid_argument(format!("job {name:?}: {error}; {}", error.help())))?;
     }
-    for command in
-        spec.preview.iter().flat_map(|rules| [&rules.create_command, &rules.delete_command]).flatten()
-    {
-        check_command_length(command)?;
-    }
-    if let Some(release) = &spec.release {
-        check_command_length(&release.command)?;
-    }
-    if let Some(test) = &spec.smoke_test {
-        check_command_length(&test.command)?;
-    }
+    let preview_commands =
+        spec.preview.iter().flat_map(|rules| [&rules.create_command, &rules.delete_command]);
+    preview_commands.flatten().try_for_each(|command| check_command_length(command))?;
+    check_command_length(spec.release.as_ref().map_or("", |release| &release.command))?;
+    check_command_length(spec.smoke_test.as_ref().map_or("", |test| &test.command))?;
     Ok(spec)
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use temps_core::command::{Outcome, Reply, Resource};
 use temps_core::model::{
     Artifact, ArtifactKind, Cause, ClusterState, Commit, DEFAULT_ARCH, Deployment, DeploymentKind,
-    DesiredState, Environment, Event, EventGroup, EventKind, Instance, Millis, Node, NodeId, NodeStatus,
-    ObservedState, Phase, Release, Role, SettingOverride, Source, Timings,
+    DesiredState, Environment, Event, EventGroup, EventKind, Exit, Instance, Millis, Node, NodeId,
+    NodeStatus, ObservedState, Phase, Release, Role, SettingOverride, Source, Timings,
 };
 use temps_core::nodes::{capacity, outage, reach};
 use temps_core::routing::{links, routes};
@@ -321,16 +321,11 @@ pub(crate) fn instance_to_proto(state: &ClusterState, i: &Instance) -> proto::In
         .into(),
         attempts: i.attempts,
         last_check: i.last_check.clone().unwrap_or_default(),
-        exit: unexpected_exit(i.exit.as_ref()),
+        exit: i.exit.as_ref().filter(|exit| !exit.requested).map(Exit::describe).unwrap_or_default(),
         project,
         environment,
         deployment: i.deployment.map(|d| d.0),
     }
-}
-
-/// Describes an unexpected exit. Empty if the instance was asked to stop.
-fn unexpected_exit(exit: Option<&temps_core::model::Exit>) -> String {
-    exit.filter(|exit| !exit.requested).map(temps_core::model::Exit::describe).unwrap_or_default()
 }
 
 /// Summarizes an instance's desired and observed state in one word.

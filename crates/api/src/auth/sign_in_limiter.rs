@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
@@ -40,14 +40,14 @@ const MAX_QUEUED_HASHES: usize = 64;
 /// How long a request waits for a free password hashing slot.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Dummy password hash for unknown users, so that their sign-in attempts take as long as those of known users.
+static DUMMY_HASH: LazyLock<ApiResult<String>> = LazyLock::new(|| hash_password(""));
+
 /// Counts failed sign-ins on one node and limits concurrent password hashing.
 pub struct SignInLimiter {
     counts: Mutex<FailureCounts>,
     hash_permits: Arc<Semaphore>,
     queue_permits: Semaphore,
-    /// Dummy password hash for unknown users, so that their sign-in attempts take as long as those of known
-    /// users.
-    dummy_hash: OnceLock<String>,
 }
 
 impl Default for SignInLimiter {
@@ -56,7 +56,6 @@ impl Default for SignInLimiter {
             counts: Mutex::default(),
             hash_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_HASHES)),
             queue_permits: Semaphore::new(MAX_QUEUED_HASHES),
-            dummy_hash: OnceLock::new(),
         }
     }
 }
@@ -146,25 +145,16 @@ impl SignInLimiter {
     /// Returns whether `password` matches `stored_hash`. If there is no stored hash, verifies against a dummy
     /// hash to keep the timing the same, and returns `false`.
     pub(crate) async fn verify(&self, password: &str, stored_hash: Option<&Redacted>) -> ApiResult<bool> {
-        let dummy_hash = self.dummy_hash.get().cloned();
-        let password = password.to_owned();
-        let stored_hash = stored_hash.map(|stored_hash| stored_hash.0.clone());
-        let (is_match, dummy_hash) = self
-            .run_with_permit(move || {
-                let has_hash = stored_hash.is_some();
-                let dummy_hash = match dummy_hash {
-                    Some(dummy_hash) => dummy_hash,
-                    None => hash_password("")?,
-                };
-                let expected_hash = stored_hash.unwrap_or_else(|| dummy_hash.clone());
-                let expected_hash = PasswordHash::new(&expected_hash).map_err(hash_error)?;
-                let is_match = Argon2::default().verify_password(password.as_bytes(), &expected_hash).is_ok();
-                Ok::<_, Status>((is_match && has_hash, dummy_hash))
-            })
-            .await??;
-        // Fails only if a concurrent call has already set the hash.
-        let _ = self.dummy_hash.set(dummy_hash);
-        Ok(is_match)
+        let (password, stored_hash) = (password.to_owned(), stored_hash.cloned());
+        let verify = move || {
+            // The first call computes the dummy hash, whether or not the user exists.
+            let dummy_hash = DUMMY_HASH.as_ref().map_err(Status::clone)?;
+            let expected_hash = stored_hash.as_ref().map_or(dummy_hash, |hash| &hash.0);
+            let expected_hash = PasswordHash::new(expected_hash).map_err(hash_error)?;
+            let is_match = Argon2::default().verify_password(password.as_bytes(), &expected_hash).is_ok();
+            Ok(is_match && stored_hash.is_some())
+        };
+        self.run_with_permit(verify).await?
     }
 
     async fn run_with_permit<T: Send + 'static>(

@@ -17,18 +17,15 @@ pub struct UploadRecords(Mutex<VecDeque<(String, String)>>);
 
 impl UploadRecords {
     pub(crate) fn record(&self, digest: &str, uploader: &str) {
-        let mut entries = self.0.lock();
-        entries.retain(|(entry_digest, entry_uploader)| entry_digest != digest || entry_uploader != uploader);
+        let (mut entries, entry) = (self.0.lock(), (digest.to_owned(), uploader.to_owned()));
+        entries.retain(|other| *other != entry);
         if entries.len() == MAX_UPLOAD_RECORDS {
             entries.pop_front();
         }
-        entries.push_back((digest.to_owned(), uploader.to_owned()));
+        entries.push_back(entry);
     }
 
     pub(crate) fn contains(&self, digest: &str, uploader: &str) -> bool {
-        self.0
-            .lock()
-            .iter()
-            .any(|(entry_digest, entry_uploader)| entry_digest == digest && entry_uploader == uploader)
+        self.0.lock().contains(&(digest.to_owned(), uploader.to_owned()))
     }
 }

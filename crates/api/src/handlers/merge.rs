@@ -1,14 +1,14 @@
 //! Changes of stored settings. A request names only what it changes: an empty field keeps its value, and the
 //! request's `unset` list clears one.
 
-use temps_core::command::{Command, Outcome, Rejection, Reply};
+use temps_core::command::{Command, Outcome, Rejection};
 use temps_core::model::{ClusterState, Redacted};
 use temps_identity::seal::Seal;
 use tonic::Status;
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
-use crate::refusal::{rejection_status, truncate_message};
+use crate::refusal::{is_unchanged, truncate_message};
 use crate::result::ApiResult;
 
 /// How often a request is merged before it gives way to the others that keep changing its record.
@@ -71,11 +71,6 @@ pub(crate) async fn propose(
     Err(Status::already_exists(
         "other requests keep changing these settings, so nothing was changed; try again",
     ))
-}
-
-fn is_unchanged(reply: &Reply) -> ApiResult<bool> {
-    reply.result().map_err(|rejection| rejection_status(&rejection))?;
-    Ok(matches!(reply.outcome, Outcome::NoChange(_)))
 }
 
 /// Encrypts a secret. Returns the `stored` ciphertext if it has the same content, so that giving a secret

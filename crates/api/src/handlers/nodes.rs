@@ -7,7 +7,7 @@ pub(crate) mod providers;
 use std::time::Duration;
 
 use temps_core::command::{Command, Reboot};
-use temps_core::model::{ClusterState, EventGroup, Node, NodeId, NodeStatus};
+use temps_core::model::{ClusterState, EnvironmentId, EventGroup, Node, NodeId, NodeStatus};
 use temps_core::nodes::drain::{self, RemainingItem, WaitReason};
 use temps_core::nodes::{reach, removal};
 use temps_wire::proto::{
@@ -83,12 +83,8 @@ pub(crate) async fn reboot(
     caller: Caller,
     request: RebootNodeRequest,
 ) -> ApiResult<NodeChanged> {
-    propose_change(
-        context,
-        &caller,
-        Command::Reboot(Reboot::Begin { node: NodeId(request.node), force: request.force }),
-    )
-    .await
+    let reboot = Reboot::Begin { node: NodeId(request.node), force: request.force };
+    propose_change(context, &caller, Command::Reboot(reboot)).await
 }
 
 /// Removes a node: moves leadership away from it, removes it from the cluster state, then removes it from the
@@ -148,60 +144,33 @@ fn find(state: &ClusterState, id: NodeId) -> ApiResult<&Node> {
 }
 
 fn remaining_item_view(state: &ClusterState, node: &Node, item: &RemainingItem) -> LeftOnNode {
-    let reason = item.describe(state, &node.name);
-    let environment_names =
-        |environment| views::project_and_environment(state, state.environments.get(&environment));
+    let view = |environment: Option<EnvironmentId>, work: String| {
+        let (project, environment) =
+            views::project_and_environment(state, environment.and_then(|id| state.environments.get(&id)));
+        let why = item.describe(state, &node.name);
+        LeftOnNode { project, environment, state: work, why, ..LeftOnNode::default() }
+    };
     match item {
         RemainingItem::Instance(id, wait_reason) => {
             let Some(instance) = state.instances.get(id) else { return LeftOnNode::default() };
-            let (project, environment) = environment_names(instance.environment);
             LeftOnNode {
                 instance: id.to_string(),
-                project,
-                environment,
                 process: instance.process.clone(),
-                state: views::instance_state(instance).into(),
-                why: reason,
                 stuck: matches!(wait_reason, WaitReason::Stuck(_)),
+                ..view(Some(instance.environment), views::instance_state(instance).into())
             }
         }
         RemainingItem::Build(id) => {
-            let (project, environment) =
-                state.deployments.get(id).map(|d| environment_names(d.environment)).unwrap_or_default();
-            LeftOnNode {
-                project,
-                environment,
-                state: DrainWork::Building.into(),
-                why: reason,
-                ..LeftOnNode::default()
-            }
+            view(state.deployments.get(id).map(|d| d.environment), DrainWork::Building.into())
         }
         RemainingItem::Volumes(id) => {
-            let (project, environment) = environment_names(*id);
             let stuck =
                 state.volumes.get(id).is_some_and(|set| set.task.is_none() && set.move_failures.is_some());
-            LeftOnNode {
-                project,
-                environment,
-                state: DrainWork::Volumes.into(),
-                why: reason,
-                stuck,
-                ..LeftOnNode::default()
-            }
+            LeftOnNode { stuck, ..view(Some(*id), DrainWork::Volumes.into()) }
         }
-        RemainingItem::Address(_) => {
-            LeftOnNode { state: DrainWork::Moving.into(), why: reason, ..LeftOnNode::default() }
-        }
+        RemainingItem::Address(_) => view(None, DrainWork::Moving.into()),
         RemainingItem::OnlyCopy(id) => {
-            let (project, environment) =
-                state.releases.get(id).map(|r| environment_names(r.environment)).unwrap_or_default();
-            LeftOnNode {
-                project,
-                environment,
-                state: DrainWork::Copying.into(),
-                why: reason,
-                ..LeftOnNode::default()
-            }
+            view(state.releases.get(id).map(|r| r.environment), DrainWork::Copying.into())
         }
     }
 }

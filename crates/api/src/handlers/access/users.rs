@@ -1,10 +1,9 @@
 //! Handlers for API tokens, users, and the one-time codes for setting a password.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use temps_core::access::token_time_left;
-use temps_core::command::{Access, Command, NewCode, NewToken, Outcome, SecondFactorCommand};
+use temps_core::command::{Access, Command, NewCode, NewToken, SecondFactorCommand};
 use temps_core::model::{ClusterState, Grant, Millis, TokenId, User, UserId};
 use temps_identity::token::{ApiToken, CodeSecret};
 use temps_ledger::wall_clock;
@@ -20,13 +19,13 @@ use crate::auth::caller::{Caller, parse_role};
 use crate::context::ApiContext;
 use crate::handlers::merge;
 use crate::limits;
-use crate::refusal::rejection_status;
+use crate::refusal::is_unchanged;
 use crate::result::ApiResult;
 
 /// Default lifetime of a user's one-time code.
-const DEFAULT_CODE_TTL: Duration = Duration::from_secs(24 * 60 * 60);
-const DEFAULT_SETUP_CODE_TTL: Duration = Duration::from_secs(60 * 60);
-const MAX_CODE_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const DEFAULT_CODE_TTL: Millis = 24 * 60 * 60 * 1_000;
+const DEFAULT_SETUP_CODE_TTL: Millis = 60 * 60 * 1_000;
+const MAX_CODE_TTL: Millis = 30 * 24 * 60 * 60 * 1_000;
 /// Maximum lifetime of an expiring token: ten years.
 const MAX_TOKEN_TTL: Millis = 10 * 365 * 24 * 60 * 60 * 1_000;
 
@@ -123,13 +122,9 @@ pub(crate) async fn list_users(
     _: ListPeopleRequest,
 ) -> ApiResult<ListPeopleResponse> {
     let state = context.read_fresh().await?;
+    let people = state.people.by_id.values().map(|user| user_view(&state, user, context.ledger.now()));
     Ok(ListPeopleResponse {
-        people: state
-            .people
-            .by_id
-            .values()
-            .map(|user| user_view(&state, user, context.ledger.now()))
-            .collect(),
+        people: people.collect(),
         second_factor_required: state.people.requires_second_factor,
     })
 }
@@ -282,10 +277,7 @@ pub(crate) async fn create_setup_code(
 /// retried removal would fail with "not found", because the first attempt already removed the token or user.
 fn replayed_result(state: &ClusterState, caller: &Caller) -> Option<ApiResult<PeopleChanged>> {
     let reply = state.replies.get(&caller.ledger_idempotency_key()?)?;
-    let no_change = matches!(reply.outcome, Outcome::NoChange(_));
-    Some(
-        reply.result().map(|_| PeopleChanged { no_change }).map_err(|rejection| rejection_status(&rejection)),
-    )
+    Some(is_unchanged(reply).map(|no_change| PeopleChanged { no_change }))
 }
 
 /// Generates a one-time code. Returns the code and a record for the replicated log. The record contains the
@@ -294,15 +286,14 @@ fn generate_code(
     context: &ApiContext,
     caller: &Caller,
     ttl_ms: Millis,
-    default_ttl: Duration,
+    default_ttl: Millis,
 ) -> ApiResult<(CodeSecret, NewCode)> {
-    let ttl = if ttl_ms == 0 { default_ttl } else { Duration::from_millis(ttl_ms) };
+    let ttl = if ttl_ms == 0 { default_ttl } else { ttl_ms };
     if ttl > MAX_CODE_TTL {
         return Err(Status::invalid_argument("a one-time code is valid for at most 30 days"));
     }
     let code = context.new_secret(caller, CodeSecret::random, CodeSecret::derived)?;
-    let ttl_ms = Millis::try_from(ttl.as_millis()).unwrap_or(Millis::MAX);
-    let record = NewCode { hash: code.hash(), ttl: ttl_ms };
+    let record = NewCode { hash: code.hash(), ttl };
     Ok((code, record))
 }
 

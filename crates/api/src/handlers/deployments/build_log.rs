@@ -53,18 +53,12 @@ pub(crate) async fn build_log(
     let Some(BuildNode { node, .. }) = current_build_node(&state, deployment) else {
         return Err(Status::not_found(no_build_node_reason(&state, deployment)));
     };
-    match open_log(context, &state, id, node, LogOptions { follow: false, tail: request.tail }).await {
-        Ok(lines) => {
-            Ok(lines.take_while(|line| std::future::ready(line.is_ok())).filter_map(skip_error).boxed())
-        }
+    match open_log(context, &state, id, node, false, request.tail).await {
+        Ok(lines) => Ok(tokio_stream::StreamExt::map_while(lines, Result::ok).map(Ok).boxed()),
         Err(error) => {
             Err(Status::not_found(error.message(&state, node, is_build_pending(&state, deployment))))
         }
     }
-}
-
-async fn skip_error(line: Result<LogLine, Disconnected>) -> Option<ApiResult<LogLine>> {
-    line.ok().map(Ok)
 }
 
 /// The current or most recent build node.
@@ -155,18 +149,13 @@ struct Disconnected;
 
 type LineStream = BoxStream<'static, Result<LogLine, Disconnected>>;
 
-#[derive(Clone, Copy)]
-struct LogOptions {
-    follow: bool,
-    tail: u32,
-}
-
 async fn open_log(
     context: &ApiContext,
     state: &ClusterState,
     id: DeploymentId,
     node: NodeId,
-    LogOptions { follow, tail }: LogOptions,
+    follow: bool,
+    tail: u32,
 ) -> Result<LineStream, OpenError> {
     let name = state.node_name(node);
     let to_log_line = move |line: InstanceLogLine| LogLine {
@@ -209,15 +198,8 @@ struct BuildFollower {
 struct LogCursor {
     builder: BuildNode,
     position: LogPosition,
-    progress: ReadProgress,
-}
-
-/// Whether a build node's log has been read to the end.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ReadProgress {
-    Complete,
-    /// More lines may follow, because the log has not started yet or the connection broke.
-    Partial,
+    /// Whether the log was read to its end.
+    is_complete: bool,
 }
 
 /// Position of the last line forwarded from a node's log. Used to skip duplicates, because each request
@@ -268,14 +250,14 @@ impl BuildFollower {
                     let same_node_cursor =
                         cursor.take().filter(|previous| previous.builder.node == builder.node);
                     let position = same_node_cursor.map(|previous| previous.position).unwrap_or_default();
-                    LogCursor { builder, position, progress: ReadProgress::Partial }
+                    LogCursor { builder, position, is_complete: false }
                 });
                 attempts = 0;
             }
             let delay = match &mut cursor {
-                Some(active_cursor) if active_cursor.progress == ReadProgress::Partial => {
+                Some(active_cursor) if !active_cursor.is_complete => {
                     self.forward_lines(&state, active_cursor).await;
-                    if active_cursor.progress == ReadProgress::Complete {
+                    if active_cursor.is_complete {
                         continue;
                     }
                     attempts += u32::from(!is_pending);
@@ -300,9 +282,7 @@ impl BuildFollower {
     /// Forwards new lines from one build node until the log ends or the build moves to another node.
     async fn forward_lines(&mut self, state: &ClusterState, cursor: &mut LogCursor) {
         let node = cursor.builder.node;
-        let Ok(mut lines) =
-            open_log(&self.context, state, self.id, node, LogOptions { follow: true, tail: self.tail }).await
-        else {
+        let Ok(mut lines) = open_log(&self.context, state, self.id, node, true, self.tail).await else {
             return;
         };
         let resume_position = cursor.position;
@@ -320,7 +300,7 @@ impl BuildFollower {
             };
             match line {
                 None => {
-                    cursor.progress = ReadProgress::Complete;
+                    cursor.is_complete = true;
                     return;
                 }
                 Some(Err(Disconnected)) => return,

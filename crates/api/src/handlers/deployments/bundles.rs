@@ -42,11 +42,7 @@ pub(crate) async fn store(
     upload: IncomingArtifact,
 ) -> ApiResult<PutBundleResponse> {
     let (digest, bytes) = (upload.digest.clone(), upload.bytes);
-    if context.artifacts.has(&digest).await {
-        transfer::discard(upload).await?;
-    } else {
-        context.artifacts.store(&digest, bytes, upload.content).await.map_err(|e| store_status(&e))?;
-    }
+    transfer::store(&*context.artifacts, upload).await?;
     let uploader = caller.principal.to_string();
     context.uploads.record(&digest, &uploader);
     let nodes = replicate(context, &digest, Some(&uploader), None).await?;
@@ -90,12 +86,8 @@ pub(crate) async fn may_use_bundle(context: &ApiContext, caller: &Caller, digest
     if caller.visible_releases(&state).any(uses_bundle) {
         return true;
     }
-    any_peer_has_bundle(
-        context,
-        &state,
-        FetchArtifactRequest { require_uploader: uploader, ..header_request(digest) },
-    )
-    .await
+    let request = FetchArtifactRequest { require_uploader: uploader, ..header_request(digest) };
+    any_peer_has_bundle(context, &state, request).await
 }
 
 /// Returns whether any reachable node has the bundle.
@@ -114,14 +106,9 @@ async fn any_peer_has_bundle(
     state: &ClusterState,
     request: FetchArtifactRequest,
 ) -> bool {
-    let mut queries: FuturesUnordered<_> =
+    let queries: FuturesUnordered<_> =
         context.live_peers(state).map(|node| peer_has_bundle(context, node, request.clone())).collect();
-    while let Some(has_bundle) = queries.next().await {
-        if has_bundle {
-            return true;
-        }
-    }
-    false
+    queries.any(std::future::ready).await
 }
 
 fn header_request(digest: &str) -> FetchArtifactRequest {

@@ -10,8 +10,8 @@ use futures_util::FutureExt;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use temps_core::command::{Command, Lifecycle};
 use temps_core::model::{
-    ClusterState, Deployment, DeploymentId, DesiredState, Environment, Instance, InstanceId, Node,
-    ObservedState, Release, Role,
+    ClusterState, Deployment, DeploymentId, DesiredState, Instance, InstanceId, Node, ObservedState, Release,
+    Role,
 };
 use temps_wire::proto::{CommandInput, CommandOutput, StartCommand};
 use tonic::{Status, Streaming};
@@ -254,7 +254,7 @@ fn select_node<'a>(
         |node: &&Node| node.can_run(release.source.runtime()) && node.artifacts.contains(digest);
     let node_priority = |node: &&Node| {
         let runs_release = ready_instances().any(|i| i.node == node.id && i.release == release.id);
-        (hosts_volumes(environment, node), !node.cordoned, runs_release, node.id == local_id)
+        (environment.volume_node == Some(node.id), !node.cordoned, runs_release, node.id == local_id)
     };
     state.up_nodes().filter(has_release).max_by_key(node_priority).ok_or_else(|| {
         Status::unavailable(format!("no live node has the release of {target}; try again in a moment"))
@@ -276,12 +276,6 @@ fn stored_release<'a>(state: &'a ClusterState, deployment: &Deployment) -> ApiRe
         None => format!("the image of deployment {id} is not built yet; try again when it is"),
     };
     Err(Status::failed_precondition(problem))
-}
-
-/// Returns whether the node holds the environment's volumes. Volumes stay on the node where the application
-/// first ran.
-fn hosts_volumes(environment: &Environment, node: &Node) -> bool {
-    environment.volume_node == Some(node.id)
 }
 
 fn instance_node<'a>(state: &'a ClusterState, instance: &Instance) -> ApiResult<&'a Node> {

@@ -42,8 +42,7 @@ pub(crate) async fn resolve_image(
     let hide_if_forbidden = |image: ResolvedImage| {
         let is_in_visible_release =
             || caller.visible_releases(&state).any(|release| has_image(release, &image.id));
-        if caller.grant.global_role().is_some() || is_public_image(&state, &image) || is_in_visible_release()
-        {
+        if caller.grant.global_role().is_some() || is_public_image(&image) || is_in_visible_release() {
             return Ok(image);
         }
         // Use the same message as for a missing image, so that the response does not reveal that the image
@@ -88,20 +87,13 @@ fn advice(errors: &str) -> &'static str {
     }
 }
 
-/// The kind of environment in which an image is to run.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Target {
-    Application,
-    Preview,
-}
-
 /// Checks that the caller may run the image. The ID in a request is client-supplied and may not come from
 /// [`resolve_image`].
 pub(crate) async fn authorize_image(
     context: &ApiContext,
     caller: &Caller,
     source: &Source,
-    target: Target,
+    is_preview: bool,
 ) -> ApiResult<()> {
     let Source::Image { reference, id, node } = source else { return Ok(()) };
     if caller.grant.global_role().is_some() {
@@ -110,7 +102,7 @@ pub(crate) async fn authorize_image(
     let state = context.ledger.state();
     // A preview's branch can name any image, so previews may only reuse images of other previews. Other
     // images may contain production secrets.
-    let is_eligible = |release: &&Release| target == Target::Application || release.spec.preview.is_some();
+    let is_eligible = |release: &&Release| !is_preview || release.spec.preview.is_some();
     if caller.visible_releases(&state).filter(is_eligible).any(|release| has_image(release, id)) {
         return Ok(());
     }
@@ -123,7 +115,7 @@ pub(crate) async fn authorize_image(
     };
     let node = state.node_name(*node);
     match result {
-        Ok(image) if image.id == *id && is_public_image(&state, &image) => Ok(()),
+        Ok(image) if image.id == *id && is_public_image(&image) => Ok(()),
         Err(FindImageError::Unavailable(reason)) => Err(Status::unavailable(truncate_message(format!(
             "{node} is temporarily unable to look up the image {reference}: {reason}"
         )))),
@@ -135,11 +127,9 @@ pub(crate) async fn authorize_image(
     }
 }
 
-/// Returns whether every deployer may run the image. Older nodes do not report whether an image is named. In
-/// that case, the image counts as public unless it was built for a release.
-fn is_public_image(state: &ClusterState, image: &ResolvedImage) -> bool {
-    let has_built_image = |r: &Release| matches!(r.source, Source::Build { .. }) && has_image(r, &image.id);
-    image.has_external_name.unwrap_or_else(|| !state.releases.values().any(has_built_image))
+/// Returns whether every deployer may run the image.
+fn is_public_image(image: &ResolvedImage) -> bool {
+    image.has_external_name == Some(true)
 }
 
 fn has_image(release: &Release, image: &str) -> bool {

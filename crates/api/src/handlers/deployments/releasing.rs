@@ -166,14 +166,10 @@ async fn check_source(context: &ApiContext, caller: &Caller, request: &Request) 
         )));
     }
     validate::check_image_node(context, source).await?;
+    let state = context.ledger.state();
     let is_preview = deploy.given_spec().is_some_and(|spec| spec.preview.is_some())
-        || context
-            .ledger
-            .state()
-            .environment(&request.project, &request.environment)
-            .is_some_and(|e| e.preview.is_some());
-    let target = if is_preview { images::Target::Preview } else { images::Target::Application };
-    images::authorize_image(context, caller, source, target).await
+        || state.environment(&request.project, &request.environment).is_some_and(|e| e.preview.is_some());
+    images::authorize_image(context, caller, source, is_preview).await
 }
 
 pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
@@ -225,12 +221,8 @@ async fn from_redeploy(context: &ApiContext, request: RedeployRequest) -> ApiRes
     let (state, deployment) = (context.read_fresh().await?, DeploymentId(request.deployment));
     let environment = state.environments.get(&super::find(&state, deployment)?.environment);
     let intent = Intent::Redeploy { deployment, no_rollback: request.no_rollback };
-    new_request(
-        crate::views::project_and_environment(&state, environment),
-        intent,
-        request.accept,
-        request.seen,
-    )
+    let target = crate::views::project_and_environment(&state, environment);
+    new_request(target, intent, request.accept, request.seen)
 }
 
 fn new_request(

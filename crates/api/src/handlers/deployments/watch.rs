@@ -9,7 +9,6 @@ use temps_core::model::{ClusterState, DeploymentId, EventId, Index};
 use temps_ledger::{Ledger, LedgerError};
 use temps_wire::proto::{Event, WatchDeploymentRequest};
 use tokio::sync::watch;
-use tonic::Status;
 
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
@@ -24,10 +23,8 @@ pub(crate) async fn watch_deployment(
 ) -> ApiResult<ApiStream<Event>> {
     let id = DeploymentId(request.number);
     // A deployment that another node has just accepted may not be replicated here yet.
-    if !context.ledger.state().deployments.contains_key(&id)
-        && !context.read_fresh().await?.deployments.contains_key(&id)
-    {
-        return Err(Status::not_found(format!("there is no deployment {id}")));
+    if !context.ledger.state().deployments.contains_key(&id) {
+        super::find(&*context.read_fresh().await?, id)?;
     }
     let watcher = EventWatcher {
         ledger: Arc::clone(&context.ledger),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use temps_core::history::{
-    Columns, InFlight, MergedPoint, NodeSeries, Point, Resolution, Span, counts_by_node, merge_series,
+    Columns, MergedPoint, NodeSeries, Point, Resolution, Span, counts_by_node, merge_series,
 };
 use temps_core::model::{
     ClusterState, EnvironmentId, Event, EventGroup, EventKind, EventSubject, Node, NodeId, NodeStatus,
@@ -159,9 +159,8 @@ pub(crate) async fn await_peer_response<T>(
     node: &Node,
     request: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, String> {
-    match node.status {
-        NodeStatus::Lost => return Err("the node is lost".to_owned()),
-        NodeStatus::Up => {}
+    if node.status == NodeStatus::Lost {
+        return Err("the node is lost".to_owned());
     }
     match tokio::time::timeout(NODE_TIMEOUT, request).await {
         Err(_) => Err(format!("no response within {} s", NODE_TIMEOUT.as_secs())),
@@ -198,35 +197,32 @@ pub(crate) async fn local_history(
     request: NodeHistoryRequest,
 ) -> ApiResult<NodeHistoryResponse> {
     let NodeHistoryRequest { environment, from_s, to_s, step_s } = request;
-    let step = Resolution::from_seconds(step_s).ok_or_else(|| {
-        Status::invalid_argument(format!("no history is stored at a resolution of {step_s} s"))
-    })?;
-    let span = Span { from: from_s, to: to_s, step };
+    let span = decode_span(from_s, to_s, step_s)?;
     let series = context.history.series(EnvironmentId(environment), span).await;
-    let encode_release = |(id, points): (&ReleaseId, &Vec<Point<ReleaseCounts>>)| {
-        // Omit points at which the release received no requests.
-        let non_empty_points = points.iter().filter(|point| point.value != ReleaseCounts::default());
-        NodeHistoryOfRelease { release: id.0, points: non_empty_points.map(encode_point).collect() }
-    };
-    let encode_in_flight = |(id, points): (&ReleaseId, &Vec<Point<InFlight>>)| NodeHistoryOfRelease {
-        release: id.0,
-        points: points.iter().map(encode_point).collect(),
-    };
     Ok(NodeHistoryResponse {
         traffic: series.traffic.iter().map(encode_point).collect(),
-        in_flight: series
-            .in_flight
-            .iter()
-            .map(encode_in_flight)
-            .filter(|series| !series.points.is_empty())
-            .collect(),
-        releases: series
-            .releases
-            .iter()
-            .map(encode_release)
-            .filter(|series| !series.points.is_empty())
-            .collect(),
+        in_flight: encode_releases(&series.in_flight, |_| true),
+        // Omit points at which the release received no requests.
+        releases: encode_releases(&series.releases, |counts| *counts != ReleaseCounts::default()),
     })
+}
+
+/// Encodes the wanted points of each release that has some.
+fn encode_releases<T: Columns>(
+    releases: &BTreeMap<ReleaseId, Vec<Point<T>>>,
+    is_wanted: fn(&T) -> bool,
+) -> Vec<NodeHistoryOfRelease> {
+    let encoded = releases.iter().map(|(id, points)| NodeHistoryOfRelease {
+        release: id.0,
+        points: points.iter().filter(|point| is_wanted(&point.value)).map(encode_point).collect(),
+    });
+    encoded.filter(|series| !series.points.is_empty()).collect()
+}
+
+/// Returns the span that another node has asked for, in seconds.
+pub(crate) fn decode_span(from: u64, to: u64, step: u64) -> ApiResult<Span> {
+    let unknown = || Status::invalid_argument(format!("no history is stored at a resolution of {step} s"));
+    Ok(Span { from, to, step: Resolution::from_seconds(step).ok_or_else(unknown)? })
 }
 
 pub(crate) fn encode_point<T: Columns>(point: &Point<T>) -> NodeHistoryPoint {

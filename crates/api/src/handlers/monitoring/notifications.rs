@@ -127,13 +127,11 @@ fn parse_channel(
     limits::check_text_length("the name", &name)?;
     limits::check_names("project name", projects.iter())?;
     limits::check_max_len("the root certificate", &root, MAX_PEM_BYTES)?;
-    let private_network =
-        if allow_private { PrivateNetworkPolicy::Allowed } else { PrivateNetworkPolicy::Refused };
     let destination = match receiver {
-        Some(RequestedReceiver::Slack(slack)) => self::slack_destination(slack, private_network)?,
-        Some(RequestedReceiver::Email(email)) => self::email_destination(email, private_network)?,
+        Some(RequestedReceiver::Slack(slack)) => slack_destination(slack, allow_private)?,
+        Some(RequestedReceiver::Email(email)) => email_destination(email, allow_private)?,
         Some(RequestedReceiver::Webhook(webhook)) => {
-            self::webhook_destination(context, caller, webhook, private_network)?
+            webhook_destination(context, caller, webhook, allow_private)?
         }
         None => {
             return Err(invalid_argument(
@@ -148,17 +146,10 @@ fn parse_channel(
         secret: merge::seal(context, CHANNEL_PURPOSE, &secret, stored.map(|stored| &stored.secret))?,
         root_cert: Some(root).filter(|root| !root.is_empty()),
         projects: projects.into_iter().collect(),
-        topics: self::parse_topics(&topics)?,
+        topics: parse_topics(&topics)?,
         allow_private,
     };
     Ok((channel, destination.generated_secret))
-}
-
-/// Whether a notification receiver may have a private network address and be reached without TLS.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PrivateNetworkPolicy {
-    Refused,
-    Allowed,
 }
 
 fn invalid_argument(message: impl Into<String>) -> Status {
@@ -177,29 +168,23 @@ fn parse_topics(names: &[String]) -> ApiResult<BTreeSet<Topic>> {
 }
 
 /// Validates a URL and returns its host. The full URL is treated as a secret and is never shown.
-fn url_host(url: &str, private_network: PrivateNetworkPolicy) -> ApiResult<String> {
+fn url_host(url: &str, allow_private: bool) -> ApiResult<String> {
     limits::check_max_len("the URL", url, MAX_SECRET_BYTES)?;
     let parsed_url = Url::parse(url).map_err(|e| invalid_argument(format!("the URL is invalid: {e}")))?;
-    match (parsed_url.scheme(), private_network) {
-        ("https", _) | ("http", PrivateNetworkPolicy::Allowed) => {}
-        _ => {
-            return Err(invalid_argument(
-                "the URL must begin with https:// (to use http:// on a private network, add --allow-private)",
-            ));
-        }
+    if !matches!((parsed_url.scheme(), allow_private), ("https", _) | ("http", true)) {
+        return Err(invalid_argument(
+            "the URL must begin with https:// (to use http:// on a private network, add --allow-private)",
+        ));
     }
     if !parsed_url.username().is_empty() || parsed_url.password().is_some() {
         return Err(invalid_argument("the URL must not contain a user name or password"));
     }
     let host = parsed_url.host_str().ok_or_else(|| invalid_argument("the URL has no host"))?;
-    Ok(match parsed_url.port() {
-        Some(port) => format!("{host}:{port}"),
-        None => host.to_owned(),
-    })
+    Ok(parsed_url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))
 }
 
-fn slack_destination(slack: SlackReceiver, private_network: PrivateNetworkPolicy) -> ApiResult<Destination> {
-    let host = url_host(&slack.url, private_network)?;
+fn slack_destination(slack: SlackReceiver, allow_private: bool) -> ApiResult<Destination> {
+    let host = url_host(&slack.url, allow_private)?;
     limits::check_text_length("the channel", &slack.channel)?;
     Ok(Destination {
         receiver: Receiver::Slack {
@@ -215,10 +200,10 @@ fn webhook_destination(
     context: &ApiContext,
     caller: &Caller,
     webhook: WebhookReceiver,
-    private_network: PrivateNetworkPolicy,
+    allow_private: bool,
 ) -> ApiResult<Destination> {
     let WebhookReceiver { url, signing_secret } = webhook;
-    let host = url_host(&url, private_network)?;
+    let host = url_host(&url, allow_private)?;
     let new_secret =
         if signing_secret.is_empty() { generate_signing_secret(context, caller) } else { String::new() };
     let signing_key = if signing_secret.is_empty() { new_secret.clone() } else { signing_secret };
@@ -251,7 +236,7 @@ fn generate_signing_secret(context: &ApiContext, caller: &Caller) -> String {
     format!("{SIGNING_SECRET_PREFIX}{}", STANDARD.encode(bytes))
 }
 
-fn email_destination(email: EmailReceiver, private_network: PrivateNetworkPolicy) -> ApiResult<Destination> {
+fn email_destination(email: EmailReceiver, allow_private: bool) -> ApiResult<Destination> {
     let EmailReceiver { host, port, security, user, password, from, to } = email;
     limits::check_names("address", to.iter())?;
     for (label, text) in [("the mail server", &host), ("the SMTP user name", &user), ("the sender", &from)] {
@@ -275,7 +260,7 @@ fn email_destination(email: EmailReceiver, private_network: PrivateNetworkPolicy
         (0, MailSecurity::Starttls | MailSecurity::None) => 587,
         (port, _) => port,
     };
-    if security == MailSecurity::None && private_network == PrivateNetworkPolicy::Refused {
+    if security == MailSecurity::None && !allow_private {
         return Err(invalid_argument(
             "mail without TLS needs --allow-private; use this option only if the mail server is on a private network",
         ));
@@ -287,7 +272,7 @@ fn email_destination(email: EmailReceiver, private_network: PrivateNetworkPolicy
         return Err(invalid_argument("an email channel needs a mail server"));
     }
     for address in [&from].into_iter().chain(&to) {
-        self::check_email_address(address)?;
+        check_email_address(address)?;
     }
     let password = Some(password).filter(|password| !password.is_empty());
     Ok(Destination {

@@ -9,7 +9,6 @@ use temps_wire::proto::{
     GetNodeUsageRequest, GetUsageRequest, NodeUsageOfInstance, NodeUsageRequest, NodeUsageResponse,
     UsageHistory, UsageOf, UsagePoint,
 };
-use tonic::Status;
 
 use super::history::{self, NodeResults, await_peer_response};
 use crate::auth::caller::Caller;
@@ -35,13 +34,8 @@ pub(crate) async fn get_usage(
     limits::check_environment(&request.project, &request.environment)?;
     let state = context.read_best_effort().await.state;
     let environment = environments::find(&state, &request.project, &request.environment)?.id;
-    Ok(collect_usage(
-        context,
-        &state,
-        environment,
-        resolve_span(request.since_ms, request.step_ms, wall_clock() / 1_000),
-    )
-    .await)
+    let span = resolve_span(request.since_ms, request.step_ms, wall_clock() / 1_000);
+    Ok(collect_usage(context, &state, environment, span).await)
 }
 
 pub(crate) async fn get_node_usage(
@@ -50,13 +44,8 @@ pub(crate) async fn get_node_usage(
     request: GetNodeUsageRequest,
 ) -> ApiResult<UsageHistory> {
     let state = context.read_best_effort().await.state;
-    Ok(collect_usage(
-        context,
-        &state,
-        MACHINE_ENVIRONMENT,
-        resolve_span(request.since_ms, request.step_ms, wall_clock() / 1_000),
-    )
-    .await)
+    let span = resolve_span(request.since_ms, request.step_ms, wall_clock() / 1_000);
+    Ok(collect_usage(context, &state, MACHINE_ENVIRONMENT, span).await)
 }
 
 /// Returns the time span to read, including its storage resolution, and the number of seconds per returned
@@ -157,11 +146,8 @@ pub(crate) async fn local_usage(
     request: NodeUsageRequest,
 ) -> ApiResult<NodeUsageResponse> {
     let NodeUsageRequest { environment, from_s, to_s, step_s, with_volumes } = request;
-    let step = Resolution::from_seconds(step_s).ok_or_else(|| {
-        Status::invalid_argument(format!("no history is stored at a resolution of {step_s} s"))
-    })?;
-    let usage =
-        context.history.usage(EnvironmentId(environment), Span { from: from_s, to: to_s, step }).await;
+    let span = history::decode_span(from_s, to_s, step_s)?;
+    let usage = context.history.usage(EnvironmentId(environment), span).await;
     let encode = |(instance, points): (&InstanceId, &Vec<Point<Usage>>)| NodeUsageOfInstance {
         instance: instance.0,
         points: points.iter().map(history::encode_point).collect(),

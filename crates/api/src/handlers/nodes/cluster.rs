@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use temps_core::command::{CaRotation, Command, LOG_FORMAT};
-use temps_core::model::ClusterState;
+use temps_core::model::{ClusterState, Millis};
 use temps_core::version;
 use temps_identity::authority;
 use temps_identity::seal::Seal;
@@ -22,8 +21,8 @@ use crate::context::ApiContext;
 use crate::result::ApiResult;
 use crate::views;
 
-const DEFAULT_JOIN_TTL: Duration = Duration::from_secs(60 * 60);
-const MAX_JOIN_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const DEFAULT_JOIN_TTL: Millis = 60 * 60 * 1_000;
+const MAX_JOIN_TTL: Millis = 30 * 24 * 60 * 60 * 1_000;
 /// Maximum number of nodes that can join with one token.
 const MAX_JOIN_USES: u32 = 1_000;
 
@@ -112,10 +111,7 @@ pub(crate) async fn create_join_token(
     caller: Caller,
     request: CreateJoinTokenRequest,
 ) -> ApiResult<CreateJoinTokenResponse> {
-    let ttl = match request.ttl_ms {
-        0 => DEFAULT_JOIN_TTL,
-        millis => Duration::from_millis(millis),
-    };
+    let ttl = if request.ttl_ms == 0 { DEFAULT_JOIN_TTL } else { request.ttl_ms };
     if ttl > MAX_JOIN_TTL {
         return Err(Status::invalid_argument("a join token is valid for at most 30 days"));
     }
@@ -125,8 +121,7 @@ pub(crate) async fn create_join_token(
         )));
     }
     let token = context.new_secret(&caller, JoinToken::random, JoinToken::derived)?;
-    let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-    let command = Command::CreateJoinToken { hash: token.hash(), ttl: ttl_ms, uses: request.uses.max(1) };
+    let command = Command::CreateJoinToken { hash: token.hash(), ttl, uses: request.uses.max(1) };
     context.propose(&caller, command).await?;
     Ok(CreateJoinTokenResponse { token: token.reveal() })
 }

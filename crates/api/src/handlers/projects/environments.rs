@@ -23,11 +23,10 @@ use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::merge::{self, Unset};
 use crate::handlers::nodes;
-use crate::limits;
 use crate::problems::{self, Observed};
 use crate::result::ApiResult;
 use crate::views::ViewBuilder;
-use crate::waits;
+use crate::{limits, waits};
 
 pub(crate) async fn list_projects(
     context: &ApiContext,
@@ -233,14 +232,11 @@ pub(crate) fn select_environments<'a>(
     environment: &str,
 ) -> ApiResult<Vec<&'a Environment>> {
     limits::check_environment(project, environment)?;
-    if !project.is_empty() && !caller.can_view(project) {
+    if !project.is_empty() && (!caller.can_view(project) || state.project(project).is_none()) {
         return Err(Status::not_found(format!("there is no project {project:?}")));
     }
     if !project.is_empty() && !environment.is_empty() {
         return find(state, project, environment).map(|environment| vec![environment]);
-    }
-    if !project.is_empty() && state.project(project).is_none() {
-        return Err(Status::not_found(format!("there is no project {project:?}")));
     }
     let matches_project = |e: &&Environment| {
         let owner = state.projects.get(&e.project);

@@ -1,6 +1,6 @@
 //! Creates environments before their first deployment. [`temps_core::names`] decides which names are refused.
 
-use temps_core::command::{Command, Outcome};
+use temps_core::command::Command;
 use temps_core::model::Variables;
 use temps_core::names::{self, Declared};
 use temps_wire::proto::{CreateEnvironmentRequest, CreateEnvironmentResponse, DeclaredNames};
@@ -8,7 +8,7 @@ use temps_wire::proto::{CreateEnvironmentRequest, CreateEnvironmentResponse, Dec
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
 use crate::limits;
-use crate::refusal::rejection_status;
+use crate::refusal::{is_unchanged, rejection_status};
 use crate::result::ApiResult;
 
 pub(crate) async fn create_environment(
@@ -33,9 +33,7 @@ pub(crate) async fn create_environment(
         Command::SetVariables { project, environment, set: Variables::new(), remove: Vec::new() }
     };
     let reply = context.write_unchecked(&caller, command).await?;
-    reply.result().map_err(|e| rejection_status(&e))?;
-    let no_change = matches!(reply.outcome, Outcome::NoChange(_)) && !is_created_silently;
-    Ok(CreateEnvironmentResponse { no_change })
+    Ok(CreateEnvironmentResponse { no_change: is_unchanged(&reply)? && !is_created_silently })
 }
 
 /// Refuses a request that would create a near miss of another name. The environment may be empty.

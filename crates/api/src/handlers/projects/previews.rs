@@ -99,12 +99,8 @@ pub(crate) async fn remove(
             "{project} ({environment}) is not a preview; an admin can remove the environment with `temps projects rm {project} -e {environment}`"
         )));
     }
-    propose(
-        context,
-        &caller,
-        Command::Lifecycle(Lifecycle::Remove { project, environment: Some(environment) }),
-    )
-    .await
+    let command = Lifecycle::Remove { project, environment: Some(environment) };
+    propose(context, &caller, Command::Lifecycle(command)).await
 }
 
 pub(crate) async fn approve(
@@ -115,12 +111,8 @@ pub(crate) async fn approve(
     let ApprovePreviewRequest { project, pull_request, commit } = request;
     limits::check_text_length("the project name", &project)?;
     limits::check_text_length("the commit", &commit)?;
-    propose(
-        context,
-        &caller,
-        Command::Repositories(RepositoryCommand::Approve { project, pull_request, commit }),
-    )
-    .await
+    let command = RepositoryCommand::Approve { project, pull_request, commit };
+    propose(context, &caller, Command::Repositories(command)).await
 }
 
 pub(crate) async fn renew_password(

@@ -90,13 +90,8 @@ fn authorize_remote(
     if !is_valid_name(project) {
         return Err(Status::invalid_argument(format!("{project:?} is not a valid project name")));
     }
-    if directory.len() > MAX_DIRECTORY_BYTES || !is_inside_repository(directory) {
-        return Err(Status::invalid_argument(format!(
-            "{directory:?} is not a valid directory within a repository"
-        )));
-    }
-    context.authorize(caller, Role::Deployer, Scope::Project(project), "deploying")?;
-    Ok(())
+    check_directory(directory)?;
+    context.authorize(caller, Role::Deployer, Scope::Project(project), "deploying")
 }
 
 /// Receives a git push to `project`. `directory` is the location of `temps.toml` within the repository.
@@ -121,9 +116,14 @@ pub(crate) async fn receive(
     Ok(context.stream_while_authorized(caller, lines.boxed()))
 }
 
-/// Returns whether `directory` is the repository root (empty) or a directory below it.
-pub(crate) fn is_inside_repository(directory: &str) -> bool {
+/// Checks that `directory` is a relative path that stays inside a repository, or is empty.
+pub(crate) fn check_directory(directory: &str) -> ApiResult<()> {
     let is_valid_segment =
         |segment: &str| !matches!(segment, "" | "." | ".." | ".git") && !segment.contains(char::is_control);
-    directory.is_empty() || directory.split('/').all(is_valid_segment)
+    if directory.is_empty()
+        || (directory.len() <= MAX_DIRECTORY_BYTES && directory.split('/').all(is_valid_segment))
+    {
+        return Ok(());
+    }
+    Err(Status::invalid_argument(format!("{directory:?} is not a valid directory within a repository")))
 }

@@ -75,13 +75,11 @@ pub(super) fn check_ports(reports: &[NodeReport<'_>], local_name: &str) -> Vec<D
                 format!("if {name} is running, configure the firewalls to allow TCP port {port} between all nodes, and check `advertise` in that node's server.toml"),
             );
         }
-        match response {
-            _ if is_blocked => {}
-            Err(_) => check.add_problem(
+        if !is_blocked && response.is_err() {
+            check.add_problem(
                 format!("{name} does not respond to requests from {local_name}"),
                 "see `journalctl -u temps` on that node",
-            ),
-            Ok(_) => {}
+            );
         }
     }
     check.findings

@@ -11,7 +11,7 @@ use crate::auth::caller::Caller;
 use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::merge::{self, Unset};
-use crate::handlers::projects::pushes::is_inside_repository;
+use crate::handlers::projects::pushes::check_directory;
 use crate::http::hooks;
 use crate::limits;
 use crate::result::ApiResult;
@@ -77,11 +77,7 @@ fn merge_repository(
         parse_url(&unset.merge("url", &request.url, stored.map(|r| &r.url)).unwrap_or_default())?;
     let directory = unset.merge("directory", &request.directory, stored.map(|r| &r.directory));
     let directory = directory.unwrap_or_default().trim_matches('/').to_owned();
-    if !is_inside_repository(&directory) {
-        return Err(Status::invalid_argument(format!(
-            "{directory:?} is not a valid directory within a repository"
-        )));
-    }
+    check_directory(&directory)?;
     // All other settings describe the server.
     let stored = stored.filter(|stored| merge::is_same_server(&stored.url, &url));
     let allow_private =
