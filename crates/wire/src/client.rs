@@ -87,18 +87,10 @@ impl Client {
     /// `https://`. Connects lazily. Must be called inside a Tokio runtime.
     #[must_use]
     pub fn new(endpoints: Vec<String>, token: &ApiToken) -> Self {
-        let tls = tls::pinned_client_config(token.fingerprint()).map_err(|e| e.to_string());
         let next_ca = Arc::<OnceLock<_>>::default();
         let open_channel = |endpoint: String| {
-            let dialer = Dialer {
-                address: host_and_port(&endpoint).to_owned(),
-                server_name: authority::sni_name(token.fingerprint()),
-                tls: tls.clone(),
-                timeout: CONNECT_TIMEOUT,
-                keys: NodeKeys::default(),
-                next_ca: Arc::clone(&next_ca),
-            };
-            (endpoint, dialer.channel(KEEP_ALIVE_INTERVAL))
+            let channel = pinned_channel(&endpoint, token.fingerprint(), Arc::clone(&next_ca));
+            (endpoint, channel)
         };
         let mut authorization: MetadataValue<Ascii> =
             format!("Bearer {}", token.reveal()).parse().expect("a token is ASCII");
@@ -336,6 +328,19 @@ pub fn new_idempotency_key() -> String {
 fn host_and_port(endpoint: &str) -> &str {
     let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
     address.strip_suffix('/').unwrap_or(address)
+}
+
+/// Returns a channel that trusts only the certificate authority with the fingerprint `ca`.
+fn pinned_channel(endpoint: &str, ca: Fingerprint, next_ca: Arc<OnceLock<Fingerprint>>) -> Channel {
+    let dialer = Dialer {
+        address: host_and_port(endpoint).to_owned(),
+        server_name: authority::sni_name(ca),
+        tls: tls::pinned_client_config(ca).map_err(|e| e.to_string()),
+        timeout: CONNECT_TIMEOUT,
+        keys: NodeKeys::default(),
+        next_ca,
+    };
+    dialer.channel(KEEP_ALIVE_INTERVAL)
 }
 
 #[cfg(test)]

@@ -229,11 +229,8 @@ async fn handshake(acceptor: &TlsAcceptor, tcp: TcpStream) -> Option<(TlsStream<
         tcp.set_nodelay(true)?;
         acceptor.accept(tcp).await
     };
-    let result: io::Result<_> = match tokio::time::timeout(HANDSHAKE_TIMEOUT, accept_tls).await {
-        Ok(result) => result,
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
-    };
-    match result {
+    let result = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept_tls).await;
+    match result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(tls) => {
             // The TLS acceptor has already verified the certificate chain, so only read the subject here.
             let leaf_cert = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());

@@ -203,14 +203,6 @@ impl proto::DatabaseCopy {
     }
 }
 
-impl proto::EnvironmentStatus {
-    /// Returns the processes with too few serving instances. Returns none during a deployment, when a shortfall is
-    /// expected.
-    pub fn processes_below_target(&self) -> impl Iterator<Item = &proto::ProcessStatus> {
-        self.processes.iter().filter(|process| self.live.is_none() && process.serving < process.wanted)
-    }
-}
-
 impl From<&EnvironmentStatus> for Standing {
     fn from(status: &EnvironmentStatus) -> Self {
         match status {

@@ -145,12 +145,5 @@ impl From<Status> for AttemptFailure {
 }
 
 fn find_source<E: Error + 'static>(status: &Status) -> Option<&E> {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if let Some(cause) = error.downcast_ref() {
-            return Some(cause);
-        }
-        source = error.source();
-    }
-    None
+    std::iter::successors(status.source(), |&error| error.source()).find_map(|error| error.downcast_ref())
 }

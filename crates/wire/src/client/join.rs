@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::error::AttemptFailure;
-use super::{CONNECT_TIMEOUT, ClientError, KEEP_ALIVE_INTERVAL, RETRY_TIMEOUT, host_and_port};
-use crate::connect::{Dialer, NodeKeys};
+use super::{ClientError, RETRY_TIMEOUT, pinned_channel};
 use crate::proto::join_client::JoinClient;
 use crate::proto::{JoinRequest, JoinResponse};
 use temps_identity::token::JoinToken;
-use temps_identity::{authority, tls};
 
 /// Verifies that the endpoint belongs to the token's cluster, then sends the join request with the token.
 /// Retries for up to 30 s; retries with the same key pair are idempotent.
@@ -22,15 +20,7 @@ pub async fn join(
     mut request: JoinRequest,
 ) -> Result<JoinResponse, ClientError> {
     request.token = token.reveal();
-    let dialer = Dialer {
-        address: host_and_port(endpoint).to_owned(),
-        server_name: authority::sni_name(token.fingerprint()),
-        tls: tls::pinned_client_config(token.fingerprint()).map_err(|e| e.to_string()),
-        timeout: CONNECT_TIMEOUT,
-        keys: NodeKeys::default(),
-        next_ca: Arc::default(),
-    };
-    let mut client = JoinClient::new(dialer.channel(KEEP_ALIVE_INTERVAL));
+    let mut client = JoinClient::new(pinned_channel(endpoint, token.fingerprint(), Arc::default()));
     let started = Instant::now();
     loop {
         let failure = match client.join(request.clone()).await {

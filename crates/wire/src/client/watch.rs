@@ -60,7 +60,7 @@ impl DeploymentWatch {
             };
             match message.map_err(AttemptFailure::from) {
                 Ok(Some(event)) => {
-                    if sort_key(event.id) > self.last_event_id.map(|id| (id.index, id.place)) {
+                    if sort_key(event.id) > sort_key(self.last_event_id) {
                         self.last_event_id = event.id;
                         self.failing_since = None;
                         return Some(Ok(event));

@@ -289,12 +289,8 @@ fn describe_serving_release(detail: &DeploymentDetail, deployment: &Deployment, 
     let serving_ids = serving_ids_of(previous_release);
     if stage != Stage::Replacing {
         let location = location_of(previous_release);
-        let impact = match stage {
-            Stage::Building => "nothing was changed",
-            Stage::Releasing | Stage::Replacing | Stage::Finalizing | Stage::Serving | Stage::Kept => {
-                "no instance was replaced"
-            }
-        };
+        let impact =
+            if stage == Stage::Building { "nothing was changed" } else { "no instance was replaced" };
         if stage == Stage::Releasing && deployment.platform_errors.max(deployment.app_errors) > Some(0) {
             return format!(
                 "r{previous_release} is still live, but requests have failed; {impact}; see temps status"

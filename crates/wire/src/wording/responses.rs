@@ -188,9 +188,8 @@ pub fn subscription(channel: &Notification) -> String {
 #[must_use]
 pub fn delivery_status(channel: &Notification) -> String {
     let mut parts = Vec::new();
-    match &channel.last_failure {
-        Some(failure) if channel.failing > 0 => parts.push(format!("failing: {}", failure.why)),
-        Some(_) | None => {}
+    if let Some(failure) = channel.last_failure.as_ref().filter(|_| channel.failing > 0) {
+        parts.push(format!("failing: {}", failure.why));
     }
     match (&channel.last_sent, channel.sent) {
         (Some(Told { wall_ms, .. }), sent) => {
@@ -217,21 +216,12 @@ pub fn delivery_status(channel: &Notification) -> String {
 /// Formats a time in UTC: `2027-01-15T08:00:00Z`.
 fn format_time(wall_ms: u64) -> String {
     let Some(datetime) = to_datetime(wall_ms) else { return "?".to_owned() };
-    format!(
-        "{}T{:02}:{:02}:{:02}Z",
-        format_date(datetime),
-        datetime.hour(),
-        datetime.minute(),
-        datetime.second()
-    )
+    let (hour, minute, second) = datetime.to_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}Z", datetime.date())
 }
 
 fn format_day(wall_ms: u64) -> String {
-    to_datetime(wall_ms).map_or_else(|| "?".to_owned(), format_date)
-}
-
-fn format_date(datetime: OffsetDateTime) -> String {
-    format!("{:04}-{:02}-{:02}", datetime.year(), u8::from(datetime.month()), datetime.day())
+    to_datetime(wall_ms).map_or_else(|| "?".to_owned(), |datetime| datetime.date().to_string())
 }
 
 /// Converts Unix milliseconds to a date and time. Returns `None` if the value is out of range, which a
