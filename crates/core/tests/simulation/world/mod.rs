@@ -8,6 +8,7 @@ mod node;
 pub(crate) mod redeploy;
 pub(crate) mod rollback;
 mod services;
+mod transitions;
 
 use std::collections::BTreeMap;
 
@@ -151,7 +152,7 @@ impl World {
         let reply = apply(&mut self.state, state_before.index + 1, &entry);
         let check = || {
             invariants::check(&self.state)?;
-            invariants::check_transition(&state_before, &self.state)?;
+            transitions::check(&state_before, &self.state)?;
             (self.extra_check)(&self.state)
         };
         if self.state.index.is_multiple_of(self.check_interval)
