@@ -125,7 +125,7 @@ pub(crate) fn environment_routes(
             local_targets: local_instances.clone(),
             redirect,
             hsts: rules.hsts,
-            options: guards.strictest_options(options.clone(), &route_guards),
+            options: guards.with_shared_rules(options.clone(), &route_guards),
             guards: route_guards,
             archives: archives.clone(),
             incoming_release,

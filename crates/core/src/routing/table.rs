@@ -57,25 +57,7 @@ impl Table {
     /// Whether two tables are the same to an edge, ignoring `index` and `version`.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
-        let Self {
-            index: _,
-            version: _,
-            node,
-            routes,
-            peers,
-            peers_complete,
-            challenges,
-            names,
-            services,
-            out_of_service,
-            lost_peers,
-            report_request,
-        } = self;
-        (node, peers_complete, routes, peers)
-            == (&other.node, &other.peers_complete, &other.routes, &other.peers)
-            && (*out_of_service, *report_request) == (other.out_of_service, other.report_request)
-            && *lost_peers == other.lost_peers
-            && (challenges, names, services) == (&other.challenges, &other.names, &other.services)
+        *self == Self { index: self.index, version: self.version, ..other.clone() }
     }
 }
 
@@ -167,7 +149,7 @@ pub struct Route {
     #[serde(default)]
     pub options: Options,
     /// Per-release access rules, set only while they differ between releases. They take precedence over
-    /// [`Options::allow`] and [`Options::login`], which then hold the strictest combination for older edges.
+    /// [`Options::allow`] and [`Options::login`], which then refuse every request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<Guard>,
     /// Asset archives to fall back on when a release lacks a file. The newest release's archive is first.

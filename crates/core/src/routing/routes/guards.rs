@@ -102,31 +102,14 @@ impl<'a> Guards<'a> {
         guards.map(for_route).collect()
     }
 
-    /// Sets the route-level allowlist and password from `guards`.
-    ///
-    /// Edges up to 0.7.0 ignore per-release guards and apply the route-level rules to every release, so those
-    /// rules must be the strictest combination. A request must pass the guards of all releases that have
-    /// instances. It must also pass the guard of one release that owns the route.
-    pub(super) fn strictest_options(&self, options: Options, guards: &[Guard]) -> Options {
-        let mut active_guards: Vec<_> =
-            guards.iter().filter(|g| self.running_releases.contains(&g.release)).collect();
-        if !active_guards.iter().any(|guard| guard.owns_route) {
-            active_guards.extend(guards.iter().find(|guard| guard.owns_route));
+    /// Sets the route-level allowlist and password to those that all releases share. A route with `guards` has no
+    /// shared rules, so it refuses every request at an edge that ignores the guards.
+    pub(super) fn with_shared_rules(&self, options: Options, guards: &[Guard]) -> Options {
+        if !guards.is_empty() {
+            return Options { allow: vec![MATCH_NO_ADDRESS.to_owned()], ..options };
         }
-        if guards.is_empty() {
-            active_guards.extend(self.releases.first().map(|(_, guard)| guard));
-        }
-        // An empty hash matches no password.
-        let logins = active_guards.iter().filter_map(|guard| guard.login.clone());
-        let login = logins.reduce(|a, b| if a == b { a } else { String::new() });
-        let allowlists =
-            active_guards.iter().map(|guard| guard.allow.clone()).filter(|list| !list.is_empty());
-        let allow = allowlists.reduce(|mut a, b| {
-            let b: BTreeSet<_> = b.into_iter().collect();
-            a.retain(|network| b.contains(network));
-            if a.is_empty() { vec![MATCH_NO_ADDRESS.to_owned()] } else { a }
-        });
-        Options { allow: allow.unwrap_or_default(), login, ..options }
+        let Some((_, shared)) = self.releases.first() else { return options };
+        Options { allow: shared.allow.clone(), login: shared.login.clone(), ..options }
     }
 }
 
