@@ -207,7 +207,7 @@ impl List<'_> {
         text: impl Into<String>,
         command: impl Into<String>,
     ) -> &mut Problem {
-        self.problems.push(Problem {
+        self.problems.push_mut(Problem {
             kind,
             owner,
             subject: subject.to_owned(),
@@ -217,9 +217,7 @@ impl List<'_> {
             note: None,
             command: command.into(),
             advice: Advice::InText,
-        });
-        #[expect(clippy::expect_used)]
-        self.problems.last_mut().expect("a problem was just added")
+        })
     }
 
     /// Converts a past time from the cluster clock to the wall clock.

@@ -101,7 +101,7 @@ impl EnvironmentStatus {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Environment {
     pub id: EnvironmentId,
     pub project: ProjectId,
@@ -214,6 +214,29 @@ pub struct Release {
 }
 
 impl Release {
+    /// Returns an unproven release without variables. It gets its ID and its time when it is stored.
+    pub(crate) fn new(
+        environment: EnvironmentId,
+        source: Source,
+        artifact: Option<Artifact>,
+        spec: Spec,
+    ) -> Self {
+        Self {
+            id: ReleaseId(0),
+            environment,
+            source,
+            artifact,
+            spec: Arc::new(spec),
+            overridden: OverriddenValues::default(),
+            variables: Variables::new(),
+            files: Variables::new(),
+            created_at: 0,
+            verdict: Verdict::Unproven,
+            copy_of: None,
+            address_digest: None,
+        }
+    }
+
     /// Whether the application counts as down without this process. This is true for the HTTP process, and for
     /// every process of a release that has no HTTP process.
     pub(crate) fn is_essential(&self, process: &str) -> bool {

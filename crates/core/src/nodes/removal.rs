@@ -1,12 +1,12 @@
 //! Checks whether a node can be removed permanently.
 
 use super::assignment::{instance_spec, stop_grace_period};
-use super::drain::{display_name, releases_only_on};
+use super::drain::{display_name, releases_only_on, running_builds};
 use crate::command::Rejection;
 use crate::databases::DatabaseView;
 use crate::model::{
     BackupPlace, ClusterState, DatabasePart, Instance, KeptStatus, KeptVolume, Millis, Node, NodeId,
-    NodeStatus, ObservedState, Phase, VolumeSet,
+    NodeStatus, ObservedState, VolumeSet,
 };
 use crate::plan::LOST_NODE_STOP_MARGIN;
 use crate::{container_data, databases, text, volumes};
@@ -144,13 +144,8 @@ fn removal_blocker(state: &ClusterState, node: &Node) -> Option<String> {
         let noun = if instance_count == 1 { "instance" } else { "instances" };
         return Some(format!("{name} has {instance_count} {noun}; {advice}"));
     }
-    let is_building_here = |d: &&crate::model::Deployment| {
-        let is_built = state.releases.get(&d.to).is_none_or(|r| r.artifact.is_some());
-        d.phase == Phase::Building && d.builder == Some(node.id) && !is_built
-    };
-    let build = state.active_deployments().find(is_building_here);
-    if let Some(build) = build {
-        return Some(format!("{name} is building the image of deployment {}; {advice}", build.id));
+    if let Some(build) = running_builds(state, node.id).next() {
+        return Some(format!("{name} is building the image of deployment {build}; {advice}"));
     }
     (!node.draining).then(|| format!("{name} still accepts new instances; {advice}"))
 }

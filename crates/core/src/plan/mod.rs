@@ -253,6 +253,7 @@ fn process_names(
     desired_names.chain(instances.map(|i| i.process.clone())).collect()
 }
 
+/// Plans the next actions of an environment's active deployment.
 fn advance_deployment(
     state: &ClusterState,
     environment: &Environment,
@@ -260,25 +261,17 @@ fn advance_deployment(
     now: Millis,
     plan: &mut Plan,
 ) {
-    match deployment.phase {
-        Phase::Reverting => return revert(state, environment, deployment, now, plan),
-        Phase::Building | Phase::Releasing | Phase::Stepping | Phase::Watching => {
-            if let Some(cause) =
-                rollback::rollback_cause(state, deployment, now).filter(|_| !deployment.is_irreversible())
-            {
-                plan.actions.extend(target::leave_deployment(state, environment, deployment, cause));
-                return;
-            }
-            if let Some(update_at) = deployment.evidence.next_update_at() {
-                plan.check_due(now, update_at);
-            }
-        }
-        Phase::Queued
-        | Phase::Succeeded
-        | Phase::RolledBack
-        | Phase::Failed
-        | Phase::Cancelled
-        | Phase::Superseded => return,
+    if deployment.phase == Phase::Reverting {
+        return revert(state, environment, deployment, now, plan);
+    }
+    if let Some(cause) =
+        rollback::rollback_cause(state, deployment, now).filter(|_| !deployment.is_irreversible())
+    {
+        plan.actions.extend(target::leave_deployment(state, environment, deployment, cause));
+        return;
+    }
+    if let Some(update_at) = deployment.evidence.next_update_at() {
+        plan.check_due(now, update_at);
     }
     if deployment.phase < Phase::Stepping {
         // The previous release keeps running as if there were no deployment.

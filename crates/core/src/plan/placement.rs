@@ -243,10 +243,10 @@ pub(super) fn pick_task_node(
     state: &ClusterState,
     environment: &Environment,
     release: &Release,
-    artifact_digest: Option<&str>,
 ) -> Option<NodeId> {
+    let digest = release.artifact.as_ref().map(|artifact| artifact.digest.as_str());
     candidate_nodes(state, environment, release)
-        .min_by_key(|n| (n.unreachable, task_rank(state, n, artifact_digest)))
+        .min_by_key(|n| (n.unreachable, task_rank(state, n, digest)))
         .map(|n| n.id)
 }
 

@@ -23,23 +23,13 @@ pub(super) fn plan_preparation(
         plan.check_due(now, deadline);
     }
     let Some(release) = state.releases.get(&deployment.to) else { return };
-    let action = match deployment.phase {
-        Phase::Building => {
-            if deployment.builder.is_none() {
-                builders::schedule_wakeups(deployment, now, plan);
-            }
-            plan_build(state, environment, deployment, release, now)
+    let action = if deployment.phase == Phase::Building {
+        if deployment.builder.is_none() {
+            builders::schedule_wakeups(deployment, now, plan);
         }
-        Phase::Releasing => plan_release_command(state, environment, deployment, release, now, plan),
-        Phase::Queued
-        | Phase::Stepping
-        | Phase::Watching
-        | Phase::Reverting
-        | Phase::Succeeded
-        | Phase::RolledBack
-        | Phase::Failed
-        | Phase::Cancelled
-        | Phase::Superseded => None,
+        plan_build(state, environment, deployment, release, now)
+    } else {
+        plan_release_command(state, environment, deployment, release, now, plan)
     };
     let is_phase_done = matches!(action, Some(Action::Proceed { .. }));
     plan.actions.extend(action.filter(|_| !is_phase_done || deployment.paused_by.is_none()));
@@ -106,8 +96,7 @@ fn plan_release_command(
         return None;
     }
     let Some(id) = deployment.command_instance else {
-        let digest = release.artifact.as_ref().map(|a| a.digest.as_str());
-        let node = placement::pick_task_node(state, environment, release, digest)?;
+        let node = placement::pick_task_node(state, environment, release)?;
         return Some(Action::RunReleaseCommand { deployment: deployment.id, node });
     };
     let exit = state.instances.get(&id).and_then(|i| i.exit.as_ref());

@@ -73,14 +73,13 @@ pub(super) fn start_cleanup(state: &ClusterState, environment: &Environment) -> 
         state.deployments_of(environment.id).map(|d| d.to).find(|release| state.can_start(*release));
     let release =
         state.release(environment.current.filter(|id| state.can_start(*id)).or(fallback_release))?;
-    let digest = release.artifact.as_ref().map(|artifact| artifact.digest.as_str());
     Some(Action::Start {
         environment: environment.id,
         deployment: None,
         release: release.id,
         process: RELEASE_PROCESS.to_owned(),
         slot: 0,
-        node: placement::pick_task_node(state, environment, release, digest)?,
+        node: placement::pick_task_node(state, environment, release)?,
         reason: None,
     })
 }

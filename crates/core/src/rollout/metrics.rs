@@ -42,11 +42,7 @@ pub fn metrics(state: &ClusterState, deployment: &Deployment) -> Metrics {
         requests_by_node.extend(active_releases.map(|(release, counts)| (*release, node, counts.requests)));
     }
     sort::ascending(&mut requests_by_node);
-    let timings = Timings::from_events(state, deployment.id);
     Metrics {
-        time_to_healthy: timings.time_to_healthy,
-        drain_time: timings.drain_time,
-        build_time: timings.build_time,
         before: (
             counters.baseline.values().map(|baseline| baseline.duration).max().unwrap_or_default(),
             releases(counters.baseline_total()),
@@ -55,40 +51,32 @@ pub fn metrics(state: &ClusterState, deployment: &Deployment) -> Metrics {
         watch_counts: after.map(releases),
         requests_by_node,
         client_traffic: counters.has_reports().then(|| counters.total().traffic),
+        ..timings(state, deployment.id)
     }
 }
 
-/// A deployment's longest time to healthy, drain time and build time, measured with the leader's wall clock.
-#[derive(Default)]
-struct Timings {
-    time_to_healthy: Option<Millis>,
-    drain_time: Option<Millis>,
-    build_time: Option<Millis>,
-}
-
-impl Timings {
-    fn from_events(state: &ClusterState, id: DeploymentId) -> Self {
-        let mut timings = Self::default();
-        let mut started_at = BTreeMap::<InstanceId, Millis>::new();
-        let mut build_started_at = None;
-        for event in state.events.in_group(EventGroup::ByDeployment(id)) {
-            let elapsed_since = |at: Option<&Millis>| at.map(|at| event.wall_time.saturating_sub(*at));
-            if let EventKind::Starting { instance, .. } | EventKind::Draining { instance, .. } = &event.kind {
-                started_at.insert(*instance, event.wall_time);
-            } else if let EventKind::Healthy { instance, .. } = &event.kind {
-                timings.time_to_healthy =
-                    timings.time_to_healthy.max(elapsed_since(started_at.get(instance)));
-            } else if let EventKind::Drained { instance, .. } | EventKind::DrainTimedOut { instance, .. } =
-                &event.kind
-            {
-                timings.drain_time = timings.drain_time.max(elapsed_since(started_at.get(instance)));
-            } else if let EventKind::Building { .. } = &event.kind {
-                build_started_at = Some(event.wall_time);
-            } else if let EventKind::Storing { .. } | EventKind::Built { .. } = &event.kind {
-                // Older log formats do not record when storing began.
-                timings.build_time = elapsed_since(build_started_at.take().as_ref()).or(timings.build_time);
-            }
+/// Returns a deployment's longest time to healthy, drain time and build time, measured with the leader's wall
+/// clock. The other fields are empty.
+fn timings(state: &ClusterState, id: DeploymentId) -> Metrics {
+    let mut timings = Metrics::default();
+    let mut started_at = BTreeMap::<InstanceId, Millis>::new();
+    let mut build_started_at = None;
+    for event in state.events.in_group(EventGroup::ByDeployment(id)) {
+        let elapsed_since = |at: Option<&Millis>| at.map(|at| event.wall_time.saturating_sub(*at));
+        if let EventKind::Starting { instance, .. } | EventKind::Draining { instance, .. } = &event.kind {
+            started_at.insert(*instance, event.wall_time);
+        } else if let EventKind::Healthy { instance, .. } = &event.kind {
+            timings.time_to_healthy = timings.time_to_healthy.max(elapsed_since(started_at.get(instance)));
+        } else if let EventKind::Drained { instance, .. } | EventKind::DrainTimedOut { instance, .. } =
+            &event.kind
+        {
+            timings.drain_time = timings.drain_time.max(elapsed_since(started_at.get(instance)));
+        } else if let EventKind::Building { .. } = &event.kind {
+            build_started_at = Some(event.wall_time);
+        } else if let EventKind::Storing { .. } | EventKind::Built { .. } = &event.kind {
+            // Older log formats do not record when storing began.
+            timings.build_time = elapsed_since(build_started_at.take().as_ref()).or(timings.build_time);
         }
-        timings
     }
+    timings
 }

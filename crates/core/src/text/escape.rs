@@ -6,11 +6,7 @@ use std::fmt::Write as _;
 /// preserved.
 #[must_use]
 pub fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        push_escaped(&mut out, c);
-    }
-    out
+    escape_bytes(text.as_bytes())
 }
 
 /// Like [`escape`], for arbitrary bytes. Invalid UTF-8 is written as `\xff`.

@@ -1,7 +1,5 @@
 //! Creates, restores and updates databases.
 
-use std::sync::Arc;
-
 use super::{conflict, require_backups};
 use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{DatabaseChanges, NewDatabase, Outcome, Rejection, Resource};
@@ -11,9 +9,8 @@ use crate::databases::{
 };
 use crate::model::{
     Artifact, BackupTarget, CopyId, Database, DatabaseEngine, DatabaseOrigin, DatabasePart, DatabaseRole,
-    DatabaseSettings, DatabaseStore, DeploymentKind, EnvironmentId, FormerRepository, Millis,
-    OverriddenValues, ProjectId, Release, ReleaseId, RemovedDatabase, RuntimeKind, Source, Variables,
-    Verdict, Volume,
+    DatabaseSettings, DatabaseStore, DeploymentKind, EnvironmentId, FormerRepository, Millis, ProjectId,
+    Release, RemovedDatabase, RuntimeKind, Source, Volume,
 };
 use crate::{backups, databases, recovery, text};
 
@@ -187,26 +184,9 @@ impl ApplyContext<'_> {
         if let Some(environment) = self.state.environments.get_mut(&environment) {
             environment.scale = spec.processes.keys().map(|name| (name.clone(), 0)).collect();
         }
-        let release = self.new_release(Release {
-            id: ReleaseId(0),
-            environment,
-            source,
-            artifact,
-            spec: Arc::new(spec),
-            overridden: OverriddenValues::default(),
-            variables: Variables::new(),
-            files: Variables::new(),
-            created_at: 0,
-            verdict: Verdict::Unproven,
-            copy_of: None,
-            address_digest: None,
-        });
-        Ok(Outcome::Done(Resource::Deployment(self.queue_deployment(
-            environment,
-            release,
-            DeploymentKind::Deploy,
-            false,
-        ))))
+        let release = self.new_release(Release::new(environment, source, artifact, spec));
+        let deployment = self.queue_deployment(environment, release, DeploymentKind::Deploy, false);
+        Ok(Outcome::Done(Resource::Deployment(deployment)))
     }
 
     /// Resets a database's list of extensions to match its last successfully built image. Runs after a

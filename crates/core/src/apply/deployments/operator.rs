@@ -13,8 +13,7 @@ use crate::derived::{self, Site};
 use crate::legacy::defaults::{self, Target};
 use crate::model::{
     Commit, Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus,
-    EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, Settings, Source, Spec, Variables,
-    Verdict,
+    EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, Source, Spec, Variables,
 };
 use crate::rollout::schema;
 use crate::routing::{address, shared_hosts};
@@ -71,32 +70,12 @@ impl ApplyContext<'_> {
         self.state.last_ids.environment += 1;
         let id = EnvironmentId(self.state.last_ids.environment);
         let environment = Environment {
-            archives: BTreeMap::new(),
-            jobs: BTreeMap::new(),
             id,
             project,
             name: name.to_owned(),
             label,
-            former_hosts: Vec::new(),
-            status: EnvironmentStatus::Active,
-            current: None,
-            variables: Variables::new(),
-            secrets: BTreeMap::new(),
-            settings: Settings::default(),
-            scale: BTreeMap::new(),
-            crashes: 0,
-            backoff_until: 0,
-            failures: Vec::new(),
-            probation: None,
-            excuse: None,
-            failing_edges: Default::default(),
-            volume_node: None,
-            volumes_lost: None,
-            schema: None,
-            maintenance: None,
-            preview: None,
-            legacy_defaults: None,
             created_in_format: self.format.records_creation_format().then_some(self.format.0),
+            ..Environment::default()
         };
         self.state.environments.insert(id, environment);
         id
@@ -186,29 +165,18 @@ impl ApplyContext<'_> {
         let address_digest = self.address_digest(environment, &spec);
         let (source, artifact) = (source.clone(), source.runnable_artifact().cloned());
         let mut release = Release {
-            id: ReleaseId(0),
-            environment,
-            source,
-            artifact,
-            spec: Arc::new(spec),
             overridden,
             variables,
             files,
-            created_at: 0,
-            verdict: Verdict::Unproven,
-            copy_of: None,
             address_digest,
+            ..Release::new(environment, source, artifact, spec)
         };
         if reuses_images && release.artifact.is_none() {
             release.artifact = builds::reusable_image(self.state, &release);
         }
         let release = self.new_release(release);
-        Ok(Outcome::Done(Resource::Deployment(self.queue_deployment(
-            environment,
-            release,
-            DeploymentKind::Deploy,
-            supersede,
-        ))))
+        let deployment = self.queue_deployment(environment, release, DeploymentKind::Deploy, supersede);
+        Ok(Outcome::Done(Resource::Deployment(deployment)))
     }
 
     /// Notes that a deployment's release also has the content of a later commit, such as one that reverts a

@@ -1,13 +1,11 @@
 //! Deploys a stored release again, with the current variables and settings.
 
-use std::sync::Arc;
-
 use crate::apply::projects::{previews, secrets};
 use crate::apply::{ApplyContext, ApplyResult, invalid, not_found, validate};
 use crate::command::{Outcome, Rejection, Resource};
 use crate::containers::public_variables;
 use crate::derived::Site;
-use crate::model::{Artifact, DeploymentId, DeploymentKind, Phase, Release, ReleaseId, Source, Verdict};
+use crate::model::{Artifact, DeploymentId, DeploymentKind, Phase, Release, Source};
 use crate::releasing;
 
 impl ApplyContext<'_> {
@@ -57,18 +55,11 @@ impl ApplyContext<'_> {
         let address_digest = self.address_digest(env.id, &spec).filter(|_| !is_stale);
         let environment = env.id;
         let release = Release {
-            id: ReleaseId(0),
-            environment,
-            source,
-            artifact,
-            spec: Arc::new(spec),
             overridden,
             variables,
             files,
-            created_at: 0,
-            verdict: Verdict::Unproven,
-            copy_of: None,
             address_digest,
+            ..Release::new(environment, source, artifact, spec)
         };
         // Older formats take a request that equals an unfinished deployment for a repetition.
         let deployment =
@@ -88,12 +79,8 @@ impl ApplyContext<'_> {
         }
         self.record_preview_deploy(environment, &release.spec);
         let release = self.new_release(release);
-        Ok(Outcome::Done(Resource::Deployment(self.queue_deployment(
-            environment,
-            release,
-            DeploymentKind::Deploy,
-            false,
-        ))))
+        let deployment = self.queue_deployment(environment, release, DeploymentKind::Deploy, false);
+        Ok(Outcome::Done(Resource::Deployment(deployment)))
     }
 
     /// Returns the release's artifact if it can be reused, or `None` if it must be rebuilt. `source` is the
