@@ -47,13 +47,8 @@ impl Transport for GrpcTransport {
         peer: Peer<'_>,
         request: ProposeRequest,
     ) -> Result<ProposeResponse, TransportError> {
-        let response = self
-            .peers
-            .consensus_client(peer.node, peer.address, false)
-            .propose(request)
-            .await
-            .map_err(transport_error)?;
-        Ok(response.into_inner())
+        let mut client = self.peers.consensus_client(peer.node, peer.address, false);
+        Ok(client.propose(request).await.map_err(transport_error)?.into_inner())
     }
 
     async fn read_index(&self, peer: Peer<'_>) -> Result<ReadIndexResponse, TransportError> {

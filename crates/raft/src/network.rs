@@ -62,6 +62,7 @@ impl AddressBook {
 }
 
 /// Creates a [`Client`] for each member.
+#[derive(Clone)]
 pub(crate) struct Network {
     /// This node's ID.
     pub(crate) node: u64,
@@ -74,16 +75,7 @@ pub(crate) struct Network {
 
 impl Network {
     fn client(&self, target: u64, member: &Member, purpose: Purpose) -> Client {
-        Client {
-            node: self.node,
-            target,
-            member: member.clone(),
-            transport: Arc::clone(&self.transport),
-            addresses: Arc::clone(&self.addresses),
-            clock: Arc::clone(&self.clock),
-            failed_entries: Arc::clone(&self.failed_entries),
-            purpose,
-        }
+        Client { network: self.clone(), target, member: member.clone(), purpose }
     }
 }
 
@@ -101,13 +93,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// An RPC client for one member.
 pub(crate) struct Client {
-    node: u64,
+    network: Network,
     target: u64,
     member: Member,
-    transport: Arc<dyn Transport>,
-    addresses: Arc<AddressBook>,
-    clock: Arc<Clock>,
-    failed_entries: Arc<FailedEntries>,
     purpose: Purpose,
 }
 
@@ -123,18 +111,19 @@ impl Client {
     async fn open_stream(&self) -> Result<AppendStream, RPCError<TypeConfig>> {
         let recipient = self.recipient(APPEND_ENTRIES_TIMEOUT);
         let peer = Peer { node: NodeId(self.target), address: &self.address() };
-        let result = tokio::time::timeout(APPEND_ENTRIES_TIMEOUT, self.transport.pipeline(peer)).await;
+        let result =
+            tokio::time::timeout(APPEND_ENTRIES_TIMEOUT, self.network.transport.pipeline(peer)).await;
         let result = result.map_err(|_| recipient.timeout_error(RPCTypes::AppendEntries))?;
         Ok(AppendStream::new(result.map_err(|error| Unreachable::new(&error))?, recipient))
     }
 
     fn recipient(&self, timeout: Duration) -> Recipient {
         Recipient {
-            sender: self.node,
+            sender: self.network.node,
             target: self.target,
             store: self.member.store,
-            clock: Arc::clone(&self.clock),
-            skipped: self.failed_entries.skipped(),
+            clock: Arc::clone(&self.network.clock),
+            skipped: self.network.failed_entries.skipped(),
             response_timeout: timeout,
         }
     }
@@ -155,7 +144,8 @@ impl Client {
     }
 
     fn address(&self) -> String {
-        let member = self.addresses.get(self.target).filter(|member| member.store == self.member.store);
+        let member =
+            self.network.addresses.get(self.target).filter(|member| member.store == self.member.store);
         member.map_or_else(|| self.member.address.clone(), |member| member.address)
     }
 
@@ -174,7 +164,7 @@ impl Client {
         let recipient = self.recipient(timeout);
         let body = recipient.encode(request);
         let peer = Peer { node: NodeId(self.target), address: &address };
-        match tokio::time::timeout(timeout, self.transport.raft(peer, kind, body)).await {
+        match tokio::time::timeout(timeout, self.network.transport.raft(peer, kind, body)).await {
             Err(_) => Err(recipient.timeout_error(action)),
             Ok(Err(error)) => Err(RPCError::Unreachable(Unreachable::new(&error))),
             Ok(Ok(response)) => {
@@ -291,7 +281,7 @@ impl NetSnapshot<TypeConfig> for Client {
                 Ok(result) => Ok(result?),
                 Err(_) => Err(StreamingError::Timeout(Timeout {
                     action: RPCTypes::InstallSnapshot,
-                    id: self.node,
+                    id: self.network.node,
                     target: self.target,
                     timeout,
                 })),

@@ -13,7 +13,7 @@ use temps_core::model::{ClusterState, NodeId};
 use crate::failed_entries::{Applier, FailedEntries};
 use crate::options::OpenError;
 use crate::snapshot::{decode_state, encode_state};
-use crate::store::{self, LogEntry, SnapshotStore, StoreKey};
+use crate::store::{self, SnapshotStore, StoreKey};
 use crate::types::{LogId, Member, SnapshotMeta, StoredMembership, TypeConfig, Vote};
 
 /// Reads a node's state from its data directory, replaying the whole log, including entries that may be
@@ -31,20 +31,17 @@ pub fn read_state(data_dir: &Path, node: NodeId, key: &StoreKey) -> Result<Optio
         None => ClusterState::default(),
     };
     let entries = FailedEntries::open(data_dir, Applier::default()).map_err(to_open_error)?;
-    let mut failure = None;
-    store::read_log(&disk, |entry: LogEntry| {
+    for record in disk.log_entries(&[]) {
+        let (_, entry, _) = record.map_err(to_open_error)?;
         let index = entry.log_id.index;
         match &entry.payload {
-            _ if index <= state.index && snapshot.is_some() || failure.is_some() => {}
+            _ if index <= state.index && snapshot.is_some() => {}
             EntryPayload::Normal(shared_entry) => {
-                failure = entries.apply(&mut state, index, &shared_entry.0).err()
+                let result = entries.apply(&mut state, index, &shared_entry.0);
+                result.map_err(|error| OpenError::Log { path: path.clone(), reason: error.to_string() })?;
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => state.index = index,
         }
-    })
-    .map_err(to_open_error)?;
-    if let Some(error) = failure {
-        return Err(OpenError::Log { path, reason: error.to_string() });
     }
     Ok(Some(state).filter(|state| !state.nodes.is_empty()))
 }

@@ -8,7 +8,6 @@
 //! keeps serving, because it may have been abandoned by mistake.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,25 +24,7 @@ const NOTIFY_INTERVAL: Duration = Duration::from_secs(5);
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Name of the marker file that records that the cluster was recovered without this node. While the file
 /// exists, the node does not take part in Raft.
-const MARKER_FILE: &str = "superseded";
-
-/// The file that records that the cluster was recovered without this node.
-#[derive(Clone, Debug)]
-pub(super) struct SupersededFile {
-    path: PathBuf,
-}
-
-impl SupersededFile {
-    pub(super) fn new(data_dir: &std::path::Path) -> Self {
-        Self { path: data_dir.join(MARKER_FILE) }
-    }
-
-    /// Returns the human-readable reason that this node was fenced, or `None` if the marker file does not
-    /// exist.
-    pub(super) fn read(&self) -> Option<String> {
-        std::fs::read_to_string(&self.path).ok()
-    }
-}
+pub(super) const MARKER_FILE: &str = "superseded";
 
 /// While this node is the leader, tells abandoned nodes that the cluster was recovered without them.
 pub(super) async fn notify_former_nodes(inner: Weak<Inner>) {
@@ -97,7 +78,7 @@ impl Inner {
             "the cluster was recovered without this node (era {number}, at Unix time {started_at} ms)"
         );
         if let Err(error) =
-            files::write_atomically(&self.superseded_file.path, reason.as_bytes(), FileMode::WorldReadable)
+            files::write_atomically(&self.superseded_file, reason.as_bytes(), FileMode::WorldReadable)
         {
             tracing::error!(%error, "failed to record that the cluster was recovered without this node");
         }
@@ -107,7 +88,7 @@ impl Inner {
 
     /// Fences this node: it stops leading, voting and writing.
     pub(super) fn fence(&self, reason: String) {
-        let file = self.superseded_file.path.display();
+        let file = self.superseded_file.display();
         if self.fence_reason.send_replace(Some(reason.clone())).is_none() {
             tracing::error!(
                 node = %self.node, reason,

@@ -9,7 +9,7 @@ use temps_wire::codec;
 use temps_wire::proto::{ProposeRequest, ProposeResponse, ReadIndexResponse};
 use tokio::time::{Instant, timeout_at};
 
-use super::propose::Attempt;
+use super::propose::{Attempt, AttemptError};
 use super::{Inner, REQUEST_TIMEOUT, RaftLedger};
 use crate::message::MessageError;
 use crate::transport::{Peer, TransportError};
@@ -36,17 +36,10 @@ impl RaftLedger {
             ));
         }
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        match self.inner.write(&key, &by, command, deadline).await {
-            Attempt::Done(reply) => {
-                let reply = Some(Bytes::from(codec::encode(&reply)));
-                Ok(ProposeResponse { receipt: reply, leader: None })
-            }
-            Attempt::NotLeader(leader) => {
-                Ok(ProposeResponse { receipt: None, leader: leader.map(|leader| leader.0) })
-            }
-            Attempt::Failed(reason) => Err(MessageError::Unavailable(reason)),
-            Attempt::ShuttingDown => Err(MessageError::Unavailable("this node is shutting down".to_owned())),
-        }
+        Ok(match self.inner.write(&key, &by, command, deadline).await {
+            Ok(reply) => ProposeResponse { receipt: Some(codec::encode(&reply).into()), leader: None },
+            Err(error) => ProposeResponse { receipt: None, leader: error.into_leader_hint()? },
+        })
     }
 
     /// Handles another node's request for the index that a linearizable read must wait for.
@@ -54,13 +47,20 @@ impl RaftLedger {
     /// # Errors
     /// [`MessageError`], which converts into a gRPC status.
     pub async fn handle_read_index(&self) -> Result<ReadIndexResponse, MessageError> {
-        match self.inner.read_index().await {
-            Attempt::Done(index) => Ok(ReadIndexResponse { index: Some(index), leader: None }),
-            Attempt::NotLeader(leader) => {
-                Ok(ReadIndexResponse { index: None, leader: leader.map(|leader| leader.0) })
-            }
-            Attempt::Failed(reason) => Err(MessageError::Unavailable(reason)),
-            Attempt::ShuttingDown => Err(MessageError::Unavailable("this node is shutting down".to_owned())),
+        Ok(match self.inner.read_index().await {
+            Ok(index) => ReadIndexResponse { index: Some(index), leader: None },
+            Err(error) => ReadIndexResponse { index: None, leader: error.into_leader_hint()? },
+        })
+    }
+}
+
+impl AttemptError {
+    /// Returns the leader to which the forwarding node is referred, or the error that it gets instead.
+    fn into_leader_hint(self) -> Result<Option<u64>, MessageError> {
+        match self {
+            Self::NotLeader(leader) => Ok(leader.map(|leader| leader.0)),
+            Self::Failed(reason) => Err(MessageError::Unavailable(reason)),
+            Self::ShuttingDown => Err(MessageError::Unavailable("this node is shutting down".to_owned())),
         }
     }
 }
@@ -79,30 +79,23 @@ impl Inner {
             by: actor.to_owned(),
             command: Bytes::from(codec::encode(command)),
         };
-        let Some(member) = self.addresses.get(leader.0) else { return unknown_address_failure(leader) };
-        let peer = Peer { node: leader, address: &member.address };
-        match self.await_leader_response(peer, deadline, self.transport.propose(peer, request)).await {
-            Attempt::Done(ProposeResponse { receipt: Some(reply), .. }) => match codec::decode(&reply) {
-                Ok(reply) => Attempt::Done(reply),
-                Err(error) => Attempt::Failed(format!("{leader} sent an invalid response: {error}")),
-            },
-            Attempt::Done(ProposeResponse { leader, .. }) => Attempt::NotLeader(leader.map(NodeId)),
-            Attempt::NotLeader(hint) => Attempt::NotLeader(hint),
-            Attempt::Failed(reason) => Attempt::Failed(reason),
-            Attempt::ShuttingDown => Attempt::ShuttingDown,
-        }
+        let peer = Peer { node: leader, address: &self.address_of(leader)? };
+        let response =
+            self.await_leader_response(peer, deadline, self.transport.propose(peer, request)).await?;
+        let reply = response.receipt.ok_or(AttemptError::NotLeader(response.leader.map(NodeId)))?;
+        codec::decode(&reply)
+            .map_err(|error| AttemptError::Failed(format!("{leader} sent an invalid response: {error}")))
     }
 
     pub(super) async fn forward_read_index(&self, leader: NodeId, deadline: Instant) -> Attempt<Index> {
-        let Some(member) = self.addresses.get(leader.0) else { return unknown_address_failure(leader) };
-        let peer = Peer { node: leader, address: &member.address };
-        match self.await_leader_response(peer, deadline, self.transport.read_index(peer)).await {
-            Attempt::Done(ReadIndexResponse { index: Some(index), .. }) => Attempt::Done(index),
-            Attempt::Done(ReadIndexResponse { leader, .. }) => Attempt::NotLeader(leader.map(NodeId)),
-            Attempt::NotLeader(hint) => Attempt::NotLeader(hint),
-            Attempt::Failed(reason) => Attempt::Failed(reason),
-            Attempt::ShuttingDown => Attempt::ShuttingDown,
-        }
+        let peer = Peer { node: leader, address: &self.address_of(leader)? };
+        let response = self.await_leader_response(peer, deadline, self.transport.read_index(peer)).await?;
+        response.index.ok_or(AttemptError::NotLeader(response.leader.map(NodeId)))
+    }
+
+    fn address_of(&self, leader: NodeId) -> Attempt<String> {
+        let address = self.addresses.get(leader.0).map(|member| member.address);
+        address.ok_or_else(|| AttemptError::Failed(format!("the address of {leader} is not known")))
     }
 
     /// Waits for the leader's response, aborting early if another leader is elected.
@@ -118,18 +111,14 @@ impl Inner {
         let deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
         tokio::select! {
             response = timeout_at(deadline, request) => match response {
-                Ok(Ok(response)) => Attempt::Done(response),
-                Ok(Err(error)) => Attempt::Failed(format!("{leader} at {address}: {error}")),
-                Err(_) => Attempt::Failed(format!("{leader} at {address} did not respond in time")),
+                Ok(Ok(response)) => Ok(response),
+                Ok(Err(error)) => Err(AttemptError::Failed(format!("{leader} at {address}: {error}"))),
+                Err(_) => Err(AttemptError::Failed(format!("{leader} at {address} did not respond in time"))),
             },
             _ = leadership.wait_for(|current| current.leader.is_some_and(|current| current != leader)) => {
-                Attempt::Failed(format!("{leader} is no longer the leader"))
+                Err(AttemptError::Failed(format!("{leader} is no longer the leader")))
             }
-            _ = shutdown.wait_for(|shutdown| *shutdown) => Attempt::ShuttingDown,
+            _ = shutdown.wait_for(|shutdown| *shutdown) => Err(AttemptError::ShuttingDown),
         }
     }
-}
-
-fn unknown_address_failure<T>(leader: NodeId) -> Attempt<T> {
-    Attempt::Failed(format!("the address of {leader} is not known"))
 }

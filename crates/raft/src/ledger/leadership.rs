@@ -22,16 +22,9 @@ type Metrics = RaftMetrics<TypeConfig>;
 #[derive(Debug)]
 pub(super) struct LeaderState {
     term: u64,
-    elected_at: Instant,
+    pub(super) elected_at: Instant,
     /// Set once all log entries of earlier terms are applied and the leader's clock has started.
     clock_started: bool,
-}
-
-impl LeaderState {
-    /// Returns the time since this node was elected.
-    pub(super) fn elapsed(&self) -> Duration {
-        self.elected_at.elapsed()
-    }
 }
 
 /// Watches openraft's metrics until the node shuts down.
@@ -53,25 +46,15 @@ pub(super) async fn watch_metrics(inner: Weak<Inner>, mut metrics: WatchReceiver
             let summary = (health_flags, role_summary, *current_metrics.membership_config.log_id());
             (last_summary.replace(summary) != Some(summary)).then(|| current_metrics.clone())
         };
-        if update.is_some_and(|current| {
-            inner.handle_metrics(&current) == LeadershipChange::Elected
-                && is_joint(&current.membership_config)
-        }) {
+        if update
+            .is_some_and(|current| inner.handle_metrics(&current) && is_joint(&current.membership_config))
+        {
             tokio::spawn(inner.resume_membership_change());
         }
         if metrics.changed().await.is_err() {
             return;
         }
     }
-}
-
-/// The effect of a metrics update on this node's leadership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LeadershipChange {
-    /// This node just became the leader.
-    Elected,
-    /// This node was not elected in this update.
-    Unchanged,
 }
 
 impl Inner {
@@ -82,13 +65,14 @@ impl Inner {
         }
     }
 
-    fn handle_metrics(&self, metrics: &Metrics) -> LeadershipChange {
+    /// Returns whether this node has just become the leader.
+    fn handle_metrics(&self, metrics: &Metrics) -> bool {
         self.addresses.update(&metrics.membership_config);
         let is_running = metrics.running_state.is_ok() && self.fence_reason().is_none();
         let is_leader =
             is_running && metrics.state.is_leader() && metrics.current_leader == Some(self.node.0);
         let is_ready = is_leader && has_applied_current_term(metrics);
-        let change = self.update_leader_state(metrics.current_term, is_leader, is_ready);
+        let is_elected = self.update_leader_state(metrics.current_term, is_leader, is_ready);
 
         // Announce leadership only after applying all entries of earlier terms, so the planner never sees
         // stale state.
@@ -108,7 +92,7 @@ impl Inner {
         if let Err(fatal) = &metrics.running_state {
             self.report_fatal(fatal);
         }
-        change
+        is_elected
     }
 
     fn report_fatal(&self, fatal: &Fatal<TypeConfig>) {
@@ -125,12 +109,13 @@ impl Inner {
         });
     }
 
-    fn update_leader_state(&self, term: u64, is_leader: bool, is_ready: bool) -> LeadershipChange {
+    /// Returns whether this node has just become ready to lead.
+    fn update_leader_state(&self, term: u64, is_leader: bool, is_ready: bool) -> bool {
         let mut leader_state = self.leader_state.lock();
         if !is_leader {
             *leader_state = None;
             self.clock.set_leader_clock(None);
-            return LeadershipChange::Unchanged;
+            return false;
         }
         let current = match leader_state.take() {
             Some(current) if current.term == term => current,
@@ -140,9 +125,9 @@ impl Inner {
         if is_ready && !current.clock_started {
             current.clock_started = true;
             self.clock.set_leader_clock(Some(self.initial_cluster_time()));
-            return LeadershipChange::Elected;
+            return true;
         }
-        LeadershipChange::Unchanged
+        false
     }
 
     /// Returns the starting time for a new leader's clock. A new cluster starts from its first node's wall

@@ -16,6 +16,7 @@ mod timer;
 mod unknown_peers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -73,7 +74,7 @@ struct Inner {
     confirmed_peers: Mutex<BTreeSet<CertSubject>>,
     /// Why this node is fenced. Set if the cluster was recovered without this node.
     fence_reason: watch::Sender<Option<String>>,
-    superseded_file: era::SupersededFile,
+    superseded_file: PathBuf,
     leader_state: Mutex<Option<LeaderState>>,
     leadership: watch::Sender<Leadership>,
     /// When this node lost its leader. `None` while a leader is known.
@@ -165,7 +166,7 @@ impl RaftLedger {
             clock,
             confirmed_peers: Mutex::default(),
             fence_reason: watch::Sender::new(None),
-            superseded_file: era::SupersededFile::new(&options.data_dir),
+            superseded_file: options.data_dir.join(era::MARKER_FILE),
             leader_state: Mutex::default(),
             leadership: watch::Sender::new(Leadership::default()),
             leaderless_since: Mutex::new(Some(Instant::now())),
@@ -178,7 +179,7 @@ impl RaftLedger {
             #[cfg(test)]
             disk: weak_disk,
         });
-        if let Some(reason) = inner.superseded_file.read() {
+        if let Ok(reason) = std::fs::read_to_string(&inner.superseded_file) {
             inner.fence(reason);
         }
         tokio::spawn(leadership::watch_metrics(Arc::downgrade(&inner), inner.raft.metrics()));
@@ -274,9 +275,7 @@ impl RaftLedger {
         }
         response
     }
-}
 
-impl RaftLedger {
     /// See [`Inner::handle_era_announcement`].
     pub(crate) fn handle_era_announcement(
         &self,

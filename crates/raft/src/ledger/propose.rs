@@ -12,7 +12,6 @@ use temps_core::version;
 use temps_ledger::{LedgerError, Proposal, wall_clock};
 use tokio::time::{Instant, timeout_at};
 
-use super::leadership::LeaderState;
 use super::{Inner, REQUEST_TIMEOUT};
 use crate::types::SharedEntry;
 
@@ -28,9 +27,10 @@ const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(250);
 const MIN_LEADER_TENURE: Duration = Duration::from_secs(2);
 
 /// The outcome of one attempt to reach the leader.
+pub(super) type Attempt<T> = Result<T, AttemptError>;
+
 #[derive(Debug)]
-pub(super) enum Attempt<T> {
-    Done(T),
+pub(super) enum AttemptError {
     /// The contacted node is not the leader. Holds that node's leader hint, if any.
     NotLeader(Option<NodeId>),
     /// A failure that may be transient.
@@ -100,10 +100,10 @@ impl LeaderSearch {
     /// Records the outcome of an attempt. Returns its value on success, or `None` if the caller should retry.
     fn record_attempt<T>(&mut self, target: NodeId, attempt: Attempt<T>) -> Result<Option<T>, LedgerError> {
         match attempt {
-            Attempt::Done(value) => return Ok(Some(value)),
-            Attempt::ShuttingDown => return Err(LedgerError::ShuttingDown),
-            Attempt::Failed(reason) => self.last_error = reason,
-            Attempt::NotLeader(other) => {
+            Ok(value) => return Ok(Some(value)),
+            Err(AttemptError::ShuttingDown) => return Err(LedgerError::ShuttingDown),
+            Err(AttemptError::Failed(reason)) => self.last_error = reason,
+            Err(AttemptError::NotLeader(other)) => {
                 // Follow a leader hint immediately, since it may be newer than this node's view. Back off on
                 // consecutive hints, in case two nodes point at each other.
                 let hint = other.filter(|other| *other != target);
@@ -203,7 +203,7 @@ impl Inner {
     ) -> Attempt<Reply> {
         let version = match self.log_format_for(&command) {
             Ok(version) => version,
-            Err(rejection) => return Attempt::Done(rejection),
+            Err(rejection) => return Ok(rejection),
         };
         let space_error = self.disk_space.low_space_error().filter(|_| !command.is_idempotent());
         if let Some(reason) = space_error {
@@ -221,24 +221,23 @@ impl Inner {
             self.applied_state.read(|state| (state.index, version::switch_before(state, &entry)));
         match switch {
             Ok(None) => {}
-            Ok(Some(switch)) => match self.append(switch, deadline).await {
-                Attempt::Done(_) => {}
-                failure => return failure,
-            },
-            Err(rejection) => return Attempt::Done(Reply { index, outcome: Outcome::Rejected(rejection) }),
+            Ok(Some(switch)) => _ = self.append(switch, deadline).await?,
+            Err(rejection) => return Ok(Reply { index, outcome: Outcome::Rejected(rejection) }),
         }
         self.append(entry, deadline).await
     }
 
     async fn append(&self, entry: Entry, deadline: Instant) -> Attempt<Reply> {
         match timeout_at(deadline, self.raft.client_write(SharedEntry(Arc::new(entry)))).await {
-            Err(_) => Attempt::Failed("the log entry was not acknowledged by a majority in time".to_owned()),
-            Ok(Ok(response)) => Attempt::Done(response.data),
+            Err(_) => Err(AttemptError::Failed(
+                "the log entry was not acknowledged by a majority in time".to_owned(),
+            )),
+            Ok(Ok(response)) => Ok(response.data),
             Ok(Err(RaftError::APIError(error))) => match error {
                 ClientWriteError::ForwardToLeader(forward) | ClientWriteError::LogEntryDiscarded(forward) => {
-                    Attempt::NotLeader(forward.leader_id.map(NodeId))
+                    Err(AttemptError::NotLeader(forward.leader_id.map(NodeId)))
                 }
-                other => Attempt::Failed(other.to_string()),
+                other => Err(AttemptError::Failed(other.to_string())),
             },
             Ok(Err(RaftError::Fatal(fatal))) => self.handle_raft_stop(&fatal),
         }
@@ -247,7 +246,7 @@ impl Inner {
     /// Handles a full disk by transferring leadership. Reports a retryable failure instead of a rejection,
     /// because an earlier attempt may already have written the command.
     async fn yield_for_disk_space(&self, reason: String) -> Attempt<Reply> {
-        let tenure = self.leader_state.lock().as_ref().map(LeaderState::elapsed);
+        let tenure = self.leader_state.lock().as_ref().map(|leader| leader.elected_at.elapsed());
         // Every disk may be full, so limit how quickly leadership moves from node to node.
         if tenure.is_some_and(|tenure| tenure > MIN_LEADER_TENURE)
             && let Some(successor) = self.pick_successor()
@@ -255,25 +254,27 @@ impl Inner {
         {
             return self.handle_raft_stop(&fatal);
         }
-        Attempt::Failed(format!("no space on node {}: {reason}", self.node))
+        Err(AttemptError::Failed(format!("no space on node {}: {reason}", self.node)))
     }
 
     /// Returns the index that a linearizable read must wait for, after a majority has confirmed this node's
     /// leadership.
     pub(super) async fn read_index(&self) -> Attempt<Index> {
         match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-            Ok(linearizer) => Attempt::Done(linearizer.read_log_id().index()),
+            Ok(linearizer) => Ok(linearizer.read_log_id().index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                Attempt::NotLeader(forward.leader_id.map(NodeId))
+                Err(AttemptError::NotLeader(forward.leader_id.map(NodeId)))
             }
-            Err(RaftError::APIError(_)) => Attempt::Failed("the leader cannot reach a majority".to_owned()),
+            Err(RaftError::APIError(_)) => {
+                Err(AttemptError::Failed("the leader cannot reach a majority".to_owned()))
+            }
             Err(RaftError::Fatal(fatal)) => self.handle_raft_stop(&fatal),
         }
     }
 
     fn handle_raft_stop<T>(&self, fatal: &Fatal<crate::types::TypeConfig>) -> Attempt<T> {
         tracing::debug!(node = %self.node, error = %fatal, "Raft has stopped");
-        Attempt::ShuttingDown
+        Err(AttemptError::ShuttingDown)
     }
 
     /// Waits until this node has applied the entry at `index`.

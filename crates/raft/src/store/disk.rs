@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::fs::{File, TryLockError};
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 
 use rocksdb::{
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::cipher::StoreKey;
 use super::record::{self, LOG, META, RecordError, SNAPSHOT};
 use super::sync_marker::{self, SyncMarker};
-use super::{corruption_error, framing};
+use super::{LogEntry, corruption_error, framing};
 
 const COLUMN_FAMILIES: [&str; 3] = [LOG, META, SNAPSHOT];
 
@@ -243,23 +243,19 @@ impl Records {
         }
     }
 
-    /// Scans a column family from key `from`, calling `visit` with each key, value and encoded size. Stops
-    /// when `visit` returns `false`.
-    pub(crate) fn scan<T, F>(&self, family: &'static str, from: &[u8], mut visit: F) -> io::Result<()>
-    where
-        T: DeserializeOwned,
-        F: FnMut(&[u8], T, usize) -> bool,
-    {
+    /// Reads the log from key `from` on. Returns each entry with its key and its encoded size.
+    pub(crate) fn log_entries(
+        &self,
+        from: &[u8],
+    ) -> impl Iterator<Item = io::Result<(Box<[u8]>, LogEntry, usize)>> {
         let mut read_options = ReadOptions::default();
         read_options.set_iterate_lower_bound(from);
-        for item in self.db.iterator_cf_opt(self.family(family), read_options, IteratorMode::Start) {
+        self.db.iterator_cf_opt(self.family(LOG), read_options, IteratorMode::Start).map(|item| {
             let (key, raw_record) = item.map_err(io::Error::other)?;
-            let bytes = self.decode_record(family, &key, &raw_record)?;
-            if !visit(&key, decode(family, &key, &bytes)?, bytes.len()) {
-                return Ok(());
-            }
-        }
-        Ok(())
+            let bytes = self.decode_record(LOG, &key, &raw_record)?;
+            let entry = decode(LOG, &key, &bytes)?;
+            Ok((key, entry, bytes.len()))
+        })
     }
 
     /// Verifies the checksum of every record in a column family and returns the record count.
@@ -300,15 +296,9 @@ impl Records {
         batch.put_cf(self.family(family), key, self.encode_record(family, key, bytes));
     }
 
-    /// Adds a deletion of the key range `[from, to)` to a batch.
-    pub(crate) fn remove_range(
-        &self,
-        batch: &mut WriteBatch,
-        family: &'static str,
-        from: [u8; 8],
-        to: [u8; 8],
-    ) {
-        batch.delete_range_cf(self.family(family), from, to);
+    /// Adds the deletion of the log entries with these indexes to a batch.
+    pub(crate) fn remove_entries(&self, batch: &mut WriteBatch, indexes: Range<u64>) {
+        batch.delete_range_cf(self.family(LOG), indexes.start.to_be_bytes(), indexes.end.to_be_bytes());
     }
 
     /// Writes a batch without syncing. Readers see the batch immediately, and [`Disk::sync`] makes it

@@ -73,23 +73,19 @@ impl LogStore {
         }
         let mut entries = Vec::new();
         let mut size = 0;
-        let mut gap = None;
-        self.inner.disk.scan(LOG, &start.to_be_bytes(), |_, entry: LogEntry, length| {
+        for record in self.inner.disk.log_entries(&start.to_be_bytes()) {
+            let (_, entry, length) = record?;
             let index = entry.log_id.index;
             if index >= end || (size > 0 && size + length > max_bytes) {
-                return false;
+                break;
             }
             if entries.last().is_some_and(|previous: &LogEntry| previous.log_id.index + 1 != index) {
-                gap = Some(index);
-                return false;
+                return Err(corruption_error(&format!("the log entry before {index} is missing")));
             }
             size += length;
             entries.push(entry);
-            true
-        })?;
-        gap.map_or(Ok(entries), |index| {
-            Err(corruption_error(&format!("the log entry before {index} is missing")))
-        })
+        }
+        Ok(entries)
     }
 }
 
@@ -179,7 +175,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let from = last_log_id.map_or(0, |id| id.index + 1);
         let mut batch = WriteBatch::default();
-        self.inner.disk.remove_range(&mut batch, LOG, from.to_be_bytes(), u64::MAX.to_be_bytes());
+        self.inner.disk.remove_entries(&mut batch, from..u64::MAX);
         self.inner.disk.write(batch)?;
         self.inner.cache.lock().truncate(from);
         {
@@ -194,7 +190,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let end = from.max(log_id.index + 1);
         let mut batch = WriteBatch::default();
         self.inner.disk.put(&mut batch, META, PURGED_KEY, &log_id);
-        self.inner.disk.remove_range(&mut batch, LOG, from.to_be_bytes(), end.to_be_bytes());
+        self.inner.disk.remove_entries(&mut batch, from..end);
         self.inner.disk.write(batch)?;
         self.inner.cache.lock().purge(log_id.index);
         let mut meta = self.inner.meta.lock();

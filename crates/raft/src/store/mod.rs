@@ -22,7 +22,7 @@ use temps_core::command::LOG_FORMAT;
 
 use crate::types::{LogId, SnapshotMeta, Vote};
 use disk::{Disk, Records};
-use record::{LOG, META, SNAPSHOT};
+use record::{META, SNAPSHOT};
 
 pub(crate) use crate::types::LogEntry;
 pub use cipher::StoreKey;
@@ -79,41 +79,22 @@ fn create_owner(disk: &Disk, node: u64) -> io::Result<StoreOwner> {
 /// Checks that every log entry decodes and that the log has no gaps.
 fn check_log(records: &Records) -> io::Result<()> {
     let last_purged: Option<LogId> = records.get(META, PURGED_KEY)?;
-    let mut next_index = last_purged.map_or(0, |id| id.index + 1);
-    let mut gap_error = None;
-    let mut format_error = None;
-    records.scan(LOG, &[], |key, entry: LogEntry, _| {
+    let first_index = last_purged.map_or(0, |id| id.index + 1);
+    for (index, record) in (first_index..).zip(records.log_entries(&[])) {
+        let (key, entry, _) = record?;
         if let EntryPayload::Normal(shared_entry) = &entry.payload
             && shared_entry.0.version > LOG_FORMAT
         {
-            format_error = Some(RecordError::newer_log_format(
-                format!("log entry {next_index}"),
-                shared_entry.0.version,
-            ));
-            return false;
+            return Err(
+                RecordError::newer_log_format(format!("log entry {index}"), shared_entry.0.version).into()
+            );
         }
-        if key != next_index.to_be_bytes() || entry.log_id.index != next_index {
-            gap_error = Some(format!(
-                "log entry {next_index} is missing; found entry {} instead",
-                entry.log_id.index
-            ));
-            return false;
+        if *key != index.to_be_bytes() || entry.log_id.index != index {
+            let reason = format!("log entry {index} is missing; found entry {} instead", entry.log_id.index);
+            return Err(corruption_error(&reason));
         }
-        next_index += 1;
-        true
-    })?;
-    if let Some(format_error) = format_error {
-        return Err(format_error.into());
     }
-    gap_error.map_or(Ok(()), |reason| Err(corruption_error(&reason)))
-}
-
-/// Calls `visit` with each entry of the log, in order.
-pub(crate) fn read_log(disk: &Disk, mut visit: impl FnMut(LogEntry)) -> io::Result<()> {
-    disk.scan(LOG, &[], |_, entry, _| {
-        visit(entry);
-        true
-    })
+    Ok(())
 }
 
 /// Returns this node's last vote.
@@ -128,7 +109,7 @@ pub(crate) fn replace_contents(
     vote: &Vote,
 ) -> io::Result<()> {
     let mut batch = WriteBatch::default();
-    disk.remove_range(&mut batch, LOG, 0_u64.to_be_bytes(), u64::MAX.to_be_bytes());
+    disk.remove_entries(&mut batch, 0..u64::MAX);
     snapshot::put(disk, &mut batch, meta, data);
     disk.put(&mut batch, META, PURGED_KEY, &meta.last_log_id);
     disk.put(&mut batch, META, COMMITTED_KEY, &meta.last_log_id);

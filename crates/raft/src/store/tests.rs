@@ -153,7 +153,7 @@ async fn error_identifies_missing_entry() {
     populate_store(&path).await;
     let (disk, _) = open(&path, 1).unwrap();
     let mut batch = rocksdb::WriteBatch::default();
-    disk.remove_range(&mut batch, LOG, 3_u64.to_be_bytes(), 5_u64.to_be_bytes());
+    disk.remove_entries(&mut batch, 3..5);
     disk.write(batch).unwrap();
     {
         let mut log = LogStore::load(Arc::clone(&disk)).unwrap();
