@@ -105,7 +105,7 @@ impl CertificateManager {
             .filter(|due| !self.names_being_ordered.contains(&due.name) && take_slot(&due.name))
             .cloned()
             .collect();
-        if due_orders.is_empty() && !self.is_renewal_check_due(&state) {
+        if due_orders.is_empty() && self.due_renewal_check(&state).is_none() {
             return;
         }
         let account = match self.load_account(&acme).await {
@@ -165,18 +165,19 @@ impl CertificateManager {
         Ok(account)
     }
 
-    fn is_renewal_check_due(&self, state: &ClusterState) -> bool {
-        acme_certificates(state)
-            .any(|(id, _)| self.next_renewal_checks.get(&id).is_none_or(|at| *at <= Instant::now()))
+    /// Returns a certificate whose renewal window should be queried now.
+    fn due_renewal_check<'a>(&self, state: &'a ClusterState) -> Option<(CertificateId, &'a Certificate)> {
+        let certificates = state.tls.certificates.iter().map(|(id, certificate)| (*id, certificate));
+        certificates
+            .filter(|(_, certificate)| certificate.origin == CertificateOrigin::Acme)
+            .find(|(id, _)| self.next_renewal_checks.get(id).is_none_or(|at| *at <= Instant::now()))
     }
 
     /// Queries the renewal window (RFC 9773) of at most one certificate per call.
     async fn check_renewal(&mut self, account: &Account, state: &ClusterState) {
         self.next_renewal_checks.retain(|id, _| state.tls.certificates.contains_key(id));
         let now = Instant::now();
-        let due_certificate = acme_certificates(state)
-            .find(|(id, _)| self.next_renewal_checks.get(id).is_none_or(|at| *at <= now));
-        let Some((id, certificate)) = due_certificate else { return };
+        let Some((id, certificate)) = self.due_renewal_check(state) else { return };
         let (window, delay) = match acme::renewal_window(account, &certificate.chain).await {
             Ok(Some((window, delay))) => (Some(window), delay),
             Ok(None) => (None, RENEWAL_RECHECK_INTERVAL),
@@ -228,11 +229,6 @@ impl Duty for CertificateManager {
             None => pending().await,
         }
     }
-}
-
-fn acme_certificates(state: &ClusterState) -> impl Iterator<Item = (CertificateId, &Certificate)> {
-    let certificates = state.tls.certificates.iter().map(|(id, certificate)| (*id, certificate));
-    certificates.filter(|(_, certificate)| certificate.origin == CertificateOrigin::Acme)
 }
 
 fn has_due_dns_order(state: &ClusterState) -> bool {

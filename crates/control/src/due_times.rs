@@ -6,6 +6,7 @@ use temps_core::model::{CronSchedule, Millis};
 use temps_schedule::Schedule;
 use tracing::warn;
 
+#[derive(Default)]
 pub(crate) struct DueTimes<K>(BTreeMap<K, NextTime>);
 
 struct NextTime {
@@ -14,12 +15,6 @@ struct NextTime {
     /// The schedule and its first time after `after`. `None` if this node cannot interpret the schedule.
     next: Option<(Schedule, Millis)>,
     is_used: bool,
-}
-
-impl<K> Default for DueTimes<K> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
 }
 
 impl<K: Ord> DueTimes<K> {

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use serde_json::Value;
 use temps_core::model::Redacted;
 use temps_core::text::parse::dns;
@@ -15,7 +15,7 @@ use crate::request::{self, OutboundRequest};
 use crate::resolve::SystemResolver;
 
 pub(crate) const HETZNER_API_URL: &str = "https://api.hetzner.cloud/v1";
-pub(crate) const MAX_RESPONSE_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// Provider settings are redacted from the program's output if their values are at least this many bytes
 /// long.
 const MIN_BYTES_TO_REDACT: usize = 8;
@@ -60,20 +60,27 @@ impl Provider {
     ) -> Result<(StatusCode, Value), String> {
         let auth_header = HeaderValue::from_str(&format!("Bearer {}", self.setting("token")));
         let auth_header = auth_header.map_err(|_| "the token is not a valid header value")?;
-        let outbound_request = OutboundRequest {
-            method,
-            content_type: "application/json",
-            url,
-            root_cert: None,
-            // Only tests set `url`, to point at a local mock server.
-            allow_private: !self.setting("url").is_empty(),
-            resolver: &SystemResolver,
-            headers: HeaderMap::from_iter([(AUTHORIZATION, auth_header)]),
-            body: body.map_or_else(Bytes::new, |body| body.to_string().into()),
-        };
-        let (status, response) =
-            request::fetch(outbound_request, MAX_RESPONSE_BYTES).await.map_err(|e| e.reason)?;
-        Ok((status, serde_json::from_slice(&response).unwrap_or_default()))
+        let headers = HeaderMap::from_iter([(AUTHORIZATION, auth_header)]);
+        let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
+        let response = self.fetch(method, url, headers, "application/json", body).await?;
+        Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
+    }
+
+    /// Sends a request to the provider's API.
+    pub(crate) async fn fetch(
+        &self,
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        content_type: &'static str,
+        body: Bytes,
+    ) -> Result<Response<Vec<u8>>, String> {
+        // Only tests set `url`, to point at a local mock server.
+        let allow_private = !self.setting("url").is_empty();
+        let (root_cert, resolver) = (None, &SystemResolver);
+        let outbound =
+            OutboundRequest { method, content_type, url, root_cert, allow_private, resolver, headers, body };
+        request::fetch(outbound, MAX_RESPONSE_BYTES).await.map_err(|error| error.reason)
     }
 
     /// Sends a GET, or a POST if there is a `body`. Any status other than 2xx is an error.

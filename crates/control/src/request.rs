@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::task::AbortOnDropHandle;
-use url::{Host, Url};
+use url::{Host, Position, Url};
 
 use crate::resolve::{self, Resolver};
 
@@ -69,56 +69,39 @@ pub(crate) struct OutboundRequest<'a> {
 
 /// Sends a request. Any 2xx response counts as success.
 pub(crate) async fn send(outbound: OutboundRequest<'_>) -> Result<(), SendError> {
-    let (response, body) =
-        execute(outbound, MAX_RESPONSE_READ_BYTES, MAX_ERROR_BODY_BYTES, ERROR_BODY_TIMEOUT).await?;
-    check_status(&response, &String::from_utf8_lossy(&body))
+    let (response, _connection) = open(outbound, MAX_RESPONSE_READ_BYTES).await?;
+    if response.status().is_success() {
+        return Ok(());
+    }
+    Err(status_error(&read_body(response, MAX_ERROR_BODY_BYTES, ERROR_BODY_TIMEOUT).await))
 }
 
-/// Sends a request and returns the status and the full body, which must be shorter than `max_body` bytes.
+/// Sends a request and returns the response with the full body, which must be shorter than `max_body` bytes.
 pub(crate) async fn fetch(
     outbound: OutboundRequest<'_>,
     max_body: usize,
-) -> Result<(StatusCode, Vec<u8>), SendError> {
-    let response = fetch_response(outbound, max_body).await?;
-    Ok((response.status(), response.into_body()))
-}
-
-/// Like [`fetch`], but also returns the response headers.
-pub(crate) async fn fetch_response(
-    outbound: OutboundRequest<'_>,
-    max_body: usize,
 ) -> Result<Response<Vec<u8>>, SendError> {
-    let (response, body) =
-        execute(outbound, MAX_RESPONSE_READ_BYTES + max_body as u64, max_body, BODY_TIMEOUT).await?;
-    if body.len() >= max_body {
+    let (response, _connection) = open(outbound, MAX_RESPONSE_READ_BYTES + max_body as u64).await?;
+    let response = read_body(response, max_body, BODY_TIMEOUT).await;
+    if response.body().len() >= max_body {
         return Err(SendError::new(format!("the response is larger than {max_body} bytes")));
     }
-    Ok(response.map(|()| body))
+    Ok(response)
 }
 
-/// Sends a request and returns the response head with as much of the body as arrives within the limits.
-async fn execute(
-    outbound: OutboundRequest<'_>,
-    max_read: u64,
-    max_body: usize,
-    body_timeout: Duration,
-) -> Result<(Response<()>, Vec<u8>), SendError> {
-    let (response, _connection) = open(outbound, max_read).await?;
+/// Reads as much of the body as arrives within the limits.
+async fn read_body(response: Response<Incoming>, max_body: usize, timeout: Duration) -> Response<Vec<u8>> {
     let (head, mut body) = response.into_parts();
-    // Only `fetch` needs the body of a successful response.
-    if head.status.is_success() && max_body == MAX_ERROR_BODY_BYTES {
-        return Ok((Response::from_parts(head, ()), Vec::new()));
-    }
     let mut buf = Vec::new();
     // The status determines the outcome, so a truncated or stalled body is not an error.
-    let read_body = async {
+    let read = async {
         while buf.len() < max_body {
             let Some(Ok(frame)) = body.frame().await else { break };
             buf.extend(frame.data_ref().into_iter().flatten());
         }
     };
-    let _ = tokio::time::timeout(body_timeout, read_body).await;
-    Ok((Response::from_parts(head, ()), buf))
+    let _ = tokio::time::timeout(timeout, read).await;
+    Response::from_parts(head, buf)
 }
 
 /// Sends a request and returns once the response head has arrived. Reads at most `max_read` bytes in total.
@@ -170,20 +153,18 @@ pub(crate) fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<Duratio
     })
 }
 
+/// Returns the host of `url`, with its port unless that is the scheme's default.
+pub(crate) fn host_header(url: &Url) -> &str {
+    &url[Position::BeforeHost..Position::AfterPort]
+}
+
 fn build_request(url: &Url, outbound: &OutboundRequest<'_>) -> Option<Request<Full<Bytes>>> {
-    let target = match url.query() {
-        Some(query) => format!("{}?{query}", url.path()),
-        None => url.path().to_owned(),
-    };
-    let host = match url.port() {
-        Some(port) => format!("{}:{port}", url.host_str()?),
-        None => url.host_str()?.to_owned(),
-    };
+    let target = &url[Position::BeforePath..Position::AfterQuery];
     let request = Request::builder().method(outbound.method.clone()).uri(target);
     let mut request = request.body(Full::from(outbound.body.clone())).ok()?;
     let headers = request.headers_mut();
     headers.extend(outbound.headers.clone());
-    headers.insert(HOST, HeaderValue::from_str(&host).ok()?);
+    headers.insert(HOST, HeaderValue::from_str(host_header(url)).ok()?);
     if !outbound.content_type.is_empty() {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(outbound.content_type));
     }
@@ -239,19 +220,16 @@ async fn send_on_stream<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     Ok((response, connection))
 }
 
-fn check_status(response: &Response<()>, body: &str) -> Result<(), SendError> {
+fn status_error(response: &Response<Vec<u8>>) -> SendError {
     let status = response.status();
-    if status.is_success() {
-        return Ok(());
-    }
     if status.is_redirection() {
-        return Err(SendError::new(format!(
+        return SendError::new(format!(
             "the server returned {status}, and redirects are not followed; configure the redirect's target URL instead"
-        )));
+        ));
     }
-    let body: String = body.chars().filter(|c| !c.is_control()).collect();
+    let body: String = String::from_utf8_lossy(response.body()).chars().filter(|c| !c.is_control()).collect();
     let detail = if body.trim().is_empty() { String::new() } else { format!(": {}", body.trim()) };
     let is_throttled = matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
     let retry_after = retry_after(response.headers(), Timestamp::now()).filter(|_| is_throttled);
-    Err(SendError { reason: format!("the server returned {status}{detail}"), retry_after })
+    SendError { reason: format!("the server returned {status}{detail}"), retry_after }
 }

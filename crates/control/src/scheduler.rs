@@ -25,13 +25,6 @@ const AUTO_UPGRADE_DELAY: Duration = Duration::from_secs(3 * 24 * 60 * 60);
 /// The planning function. Always [`plan_isolated`] except in tests.
 type Planner = fn(&ClusterState, Millis) -> Plan;
 
-enum NextStep {
-    /// Propose a command. The string names the command in errors.
-    Propose(&'static str, Box<Command>),
-    /// Wait for this duration, or until the cluster state or the leader changes.
-    Wait(Duration),
-}
-
 /// Runs the planner, and upgrades the log format.
 pub struct Scheduler {
     ledger: Arc<dyn Ledger>,
@@ -57,28 +50,6 @@ impl Scheduler {
         }
     }
 
-    /// Decides the next step. Drops its reference to the cluster state before returning; otherwise applying
-    /// the caller's proposal would have to clone the state.
-    async fn next_step(&mut self) -> NextStep {
-        let state = self.ledger.state();
-        if self.is_upgrade_due(&state) {
-            return NextStep::Propose("upgrade", Box::new(Command::Upgrade));
-        }
-        let (revision, now) = (state.revision, self.ledger.now());
-        let record_at = next_clock_record(&state).unwrap_or(Millis::MAX);
-        let planner = self.planner;
-        let plan = run_blocking(move || planner(&state, now)).await;
-        self.record_failures(&plan.failures);
-        // Propose even an empty plan when it is time to record the cluster clock, because every log entry
-        // records the clock. An empty plan is used for this because all log formats accept one.
-        if !plan.actions.is_empty() || now >= record_at {
-            debug!(actions = ?plan.actions, "planner produced actions");
-            return NextStep::Propose("plan", Box::new(Command::Plan { revision, actions: plan.actions }));
-        }
-        let wake_delay = plan.wake_at.unwrap_or(Millis::MAX).min(record_at).saturating_sub(now);
-        NextStep::Wait(Duration::from_millis(wake_delay).min(MAX_PLAN_INTERVAL))
-    }
-
     fn record_failures(&mut self, failures: &[(String, String)]) {
         let tasks: Vec<_> =
             failures.iter().map(|(subject, _)| format!("the planning of {subject}")).collect();
@@ -100,6 +71,7 @@ impl Scheduler {
         self.upgradable_since.is_some_and(|(_, since)| since.elapsed() >= AUTO_UPGRADE_DELAY)
     }
 
+    /// Proposes a command, which `kind` names in errors. Returns the delay before the next step.
     async fn propose(&self, kind: &str, command: Command) -> Result<Duration, String> {
         let proposal = Proposal { key: None, actor: "planner".to_owned(), command };
         match self.ledger.propose(proposal).await.map_err(|error| error.to_string())?.outcome {
@@ -126,10 +98,25 @@ impl Duty for Scheduler {
         if !std::mem::replace(&mut self.is_leader, true) {
             info!("this node is now the leader");
         }
-        match self.next_step().await {
-            NextStep::Propose(kind, command) => self.propose(kind, *command).await,
-            NextStep::Wait(delay) => Ok(delay),
+        // The state is dropped before each proposal. Otherwise applying the proposal would have to clone it.
+        let state = self.ledger.state();
+        if self.is_upgrade_due(&state) {
+            drop(state);
+            return self.propose("upgrade", Command::Upgrade).await;
         }
+        let (revision, now) = (state.revision, self.ledger.now());
+        let record_at = next_clock_record(&state).unwrap_or(Millis::MAX);
+        let planner = self.planner;
+        let plan = run_blocking(move || planner(&state, now)).await;
+        self.record_failures(&plan.failures);
+        // Propose even an empty plan when it is time to record the cluster clock, because every log entry
+        // records the clock. An empty plan is used for this because all log formats accept one.
+        if !plan.actions.is_empty() || now >= record_at {
+            debug!(actions = ?plan.actions, "planner produced actions");
+            return self.propose("plan", Command::Plan { revision, actions: plan.actions }).await;
+        }
+        let wake_delay = plan.wake_at.unwrap_or(Millis::MAX).min(record_at).saturating_sub(now);
+        Ok(Duration::from_millis(wake_delay).min(MAX_PLAN_INTERVAL))
     }
 
     fn reset(&mut self) {

@@ -1,11 +1,12 @@
 //! DNS records at a name server that accepts dynamic updates.
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use temps_core::text::parse::dns as parse;
 use temps_ledger::wall_clock;
 
-use super::update::{self, Algorithm, Request, TsigKey, UpdateError};
+use super::update::{self, Request, TsigKey, UpdateError};
 use super::{Action, Alias, RecordValue, candidate_zones, query};
 use crate::provider::Provider;
 
@@ -82,13 +83,13 @@ impl Provider {
         }
         let secret =
             STANDARD.decode(self.setting("key_secret")).map_err(|_| "`key_secret` is not valid base64")?;
-        let algorithm = match self.setting("key_algorithm") {
-            "" | "hmac-sha256" => Algorithm::Sha256,
-            "hmac-sha512" => Algorithm::Sha512,
+        let (algorithm_name, algorithm) = match self.setting("key_algorithm") {
+            "" | "hmac-sha256" => ("hmac-sha256", hmac::HMAC_SHA256),
+            "hmac-sha512" => ("hmac-sha512", hmac::HMAC_SHA512),
             other => {
                 return Err(format!("`key_algorithm` must be `hmac-sha256` or `hmac-sha512`, not `{other}`"));
             }
         };
-        Ok(Some(TsigKey { name: name.to_owned(), secret, algorithm }))
+        Ok(Some(TsigKey { name: name.to_owned(), secret, algorithm_name, algorithm }))
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac;
-use bytes::Bytes;
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use jiff::Timestamp;
@@ -13,9 +12,8 @@ use tracing::warn;
 use url::Url;
 
 use super::{Action, Alias, RecordValue, STATUS_POLL_INTERVAL, candidate_zones};
-use crate::provider::{MAX_RESPONSE_BYTES, Provider};
-use crate::request::{self, OutboundRequest};
-use crate::resolve::SystemResolver;
+use crate::provider::Provider;
+use crate::request::host_header;
 
 /// Region and service name used in signatures. Route 53 has only this region.
 const REGION: &str = "us-east-1";
@@ -164,31 +162,17 @@ impl Provider {
     ) -> Result<(StatusCode, String), String> {
         let parsed_url = Url::parse(url).map_err(|e| e.to_string())?;
         let now = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-        let host = match parsed_url.port() {
-            Some(port) => format!("{}:{port}", parsed_url.host_str().unwrap_or_default()),
-            None => parsed_url.host_str().unwrap_or_default().to_owned(),
-        };
+        let host = host_header(&parsed_url);
         let credentials = (self.setting("access_key"), self.setting("secret_key"));
-        let auth_header = authorization_header(credentials, &method, &parsed_url, &host, &now, body);
+        let auth_header = authorization_header(credentials, &method, &parsed_url, host, &now, body);
         let header_value = |text: &str| HeaderValue::from_str(text).map_err(|e| e.to_string());
         let headers = HeaderMap::from_iter([
-            (HOST, header_value(&host)?),
+            (HOST, header_value(host)?),
             (HeaderName::from_static("x-amz-date"), header_value(&now)?),
             (AUTHORIZATION, header_value(&auth_header)?),
         ]);
-        let outbound_request = OutboundRequest {
-            method,
-            content_type: "application/xml",
-            url,
-            root_cert: None,
-            allow_private: !self.setting("url").is_empty(),
-            resolver: &SystemResolver,
-            headers,
-            body: Bytes::copy_from_slice(body.as_bytes()),
-        };
-        let (status, response) =
-            request::fetch(outbound_request, MAX_RESPONSE_BYTES).await.map_err(|e| e.reason)?;
-        Ok((status, String::from_utf8_lossy(&response).into_owned()))
+        let response = self.fetch(method, url, headers, "application/xml", body.to_owned().into()).await?;
+        Ok((response.status(), String::from_utf8_lossy(response.body()).into_owned()))
     }
 }
 

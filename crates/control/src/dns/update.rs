@@ -25,29 +25,9 @@ const TSIG_FUDGE_SECS: u16 = 300;
 pub(super) struct TsigKey {
     pub(super) name: String,
     pub(super) secret: Vec<u8>,
-    pub(super) algorithm: Algorithm,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Algorithm {
-    Sha256,
-    Sha512,
-}
-
-impl Algorithm {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Sha256 => "hmac-sha256",
-            Self::Sha512 => "hmac-sha512",
-        }
-    }
-
-    fn hmac(self) -> hmac::Algorithm {
-        match self {
-            Self::Sha256 => hmac::HMAC_SHA256,
-            Self::Sha512 => hmac::HMAC_SHA512,
-        }
-    }
+    /// The algorithm's name in the signature, such as `hmac-sha256`.
+    pub(super) algorithm_name: &'static str,
+    pub(super) algorithm: hmac::Algorithm,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +100,7 @@ fn sign(message: &mut Vec<u8>, id: u16, key: &TsigKey, now: u64) {
     let mut name = Vec::new();
     let mut algorithm = Vec::new();
     put_name(&mut name, &key.name.to_ascii_lowercase());
-    put_name(&mut algorithm, key.algorithm.name());
+    put_name(&mut algorithm, key.algorithm_name);
     let time_signed = &now.to_be_bytes()[2..];
     let mut mac_input = message.clone();
     mac_input.extend(&name);
@@ -128,7 +108,7 @@ fn sign(message: &mut Vec<u8>, id: u16, key: &TsigKey, now: u64) {
     mac_input.extend(&algorithm);
     mac_input.extend(time_signed);
     put_u16s(&mut mac_input, &[TSIG_FUDGE_SECS, 0, 0]);
-    let mac = hmac::sign(&hmac::Key::new(key.algorithm.hmac(), &key.secret), &mac_input);
+    let mac = hmac::sign(&hmac::Key::new(key.algorithm, &key.secret), &mac_input);
     let mac = mac.as_ref();
     let mut record_data = algorithm;
     record_data.extend(time_signed);
@@ -184,7 +164,7 @@ fn put_name(message: &mut Vec<u8>, name: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Action, Algorithm, RecordValue, Request, TsigKey, UpdateError, encode, parse_response};
+    use super::{Action, RecordValue, Request, TsigKey, UpdateError, encode, hmac, parse_response};
 
     #[test]
     fn encodes_record_and_signature() {
@@ -195,7 +175,12 @@ mod tests {
         assert!(unsigned_message.ends_with(b"\x00\x10\x00\x01\x00\x00\x00\x3c\x00\x06\x05proof"));
         let removal_message = encode(7, "example.com", record, change(Action::Remove), None, 0);
         assert!(removal_message.ends_with(b"\x00\x10\x00\xfe\x00\x00\x00\x00\x00\x06\x05proof"));
-        let key = TsigKey { name: "temps.".to_owned(), secret: vec![1; 32], algorithm: Algorithm::Sha256 };
+        let key = TsigKey {
+            name: "temps.".to_owned(),
+            secret: vec![1; 32],
+            algorithm_name: "hmac-sha256",
+            algorithm: hmac::HMAC_SHA256,
+        };
         let signed_message = encode(7, "example.com", record, change(Action::Add), Some(&key), 1_700_000_000);
         assert_eq!(
             (signed_message[11], &signed_message[12..unsigned_message.len()]),

@@ -112,7 +112,7 @@ impl ForgeClient {
                 headers: self.headers(request, token)?,
                 body: request.body.as_ref().map_or_else(Bytes::new, |body| body.to_string().into()),
             };
-            let response = request::fetch_response(outbound, MAX_RESPONSE_BYTES);
+            let response = request::fetch(outbound, MAX_RESPONSE_BYTES);
             let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await;
             let response = response.map_err(|_| ForgeError::temporary("the request to the API timed out"))?;
             let (head, bytes) = response.map_err(|error| ForgeError::temporary(error.reason))?.into_parts();

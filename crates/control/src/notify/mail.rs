@@ -77,9 +77,12 @@ async fn begin_transaction(
     cluster_domain: &str,
 ) -> Result<Transaction, SendError> {
     let addresses = resolve::resolve(config.resolver, config.host, config.port, config.allow_private).await;
+    let addresses = addresses.map_err(SendError::new)?;
+    let tls = tls_parameters(config).map_err(SendError::new)?;
     let mut last_error = SendError::new("cannot resolve the mail server");
-    for address in addresses.map_err(SendError::new)? {
-        match connect(config, address, &client_id(cluster_domain, ClientId::default(), address)).await? {
+    for address in addresses {
+        let client_id = client_id(cluster_domain, ClientId::default(), address);
+        match connect(config, address, &client_id, tls.clone()).await {
             Ok(connection) => return send_envelope(config, connection, mail).await,
             Err(error) => {
                 last_error = SendError::new(describe_error(config.host, &error));
@@ -115,48 +118,37 @@ fn local_ip_towards(server: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
+/// Returns the settings for TLS or STARTTLS, or `None` if the connection is not encrypted.
+fn tls_parameters(config: &SmtpConfig<'_>) -> Result<Option<TlsParameters>, String> {
+    if config.security == MailSecurity::None {
+        return Ok(None);
+    }
+    let mut parameters = TlsParameters::builder(config.host.to_owned());
+    if let Some(root_cert) = config.root_cert {
+        let root_cert = Certificate::from_pem(root_cert.as_bytes());
+        parameters =
+            parameters.add_root_certificate(root_cert.map_err(|_| "the root certificate is invalid")?);
+    }
+    parameters.build_rustls().map(Some).map_err(|e| e.to_string())
+}
+
 /// Connects to an IP address that the resolver has already checked, and verifies the TLS certificate against
 /// the host name.
 async fn connect(
     config: &SmtpConfig<'_>,
     address: SocketAddr,
     client_id: &ClientId,
-) -> Result<Result<AsyncSmtpConnection, Error>, SendError> {
-    let tls_parameters = || {
-        let mut parameters = TlsParameters::builder(config.host.to_owned());
-        if let Some(root_cert) = config.root_cert {
-            let root_cert = Certificate::from_pem(root_cert.as_bytes());
-            parameters =
-                parameters.add_root_certificate(root_cert.map_err(|_| "the root certificate is invalid")?);
-        }
-        parameters.build_rustls().map_err(|e| e.to_string())
-    };
-    let implicit_tls = match config.security {
-        MailSecurity::Tls => Some(tls_parameters().map_err(SendError::new)?),
-        MailSecurity::Starttls | MailSecurity::None => None,
-    };
-    let starttls = match config.security {
-        MailSecurity::Starttls => Some(tls_parameters().map_err(SendError::new)?),
-        MailSecurity::Tls | MailSecurity::None => None,
-    };
-    let credentials =
-        config.login.map(|(user, password)| Credentials::new(user.to_owned(), password.to_owned()));
-    Ok(open_session(address, client_id, implicit_tls, starttls, credentials).await)
-}
-
-async fn open_session(
-    address: SocketAddr,
-    client_id: &ClientId,
-    implicit_tls: Option<TlsParameters>,
-    starttls: Option<TlsParameters>,
-    credentials: Option<Credentials>,
+    tls: Option<TlsParameters>,
 ) -> Result<AsyncSmtpConnection, Error> {
+    let (implicit_tls, starttls) =
+        if config.security == MailSecurity::Tls { (tls, None) } else { (None, tls) };
     let mut connection =
         AsyncSmtpConnection::connect_tokio1(address, None, client_id, implicit_tls, None).await?;
     if let Some(tls) = starttls {
         connection.starttls(tls, client_id).await?;
     }
-    if let Some(credentials) = credentials {
+    if let Some((user, password)) = config.login {
+        let credentials = Credentials::new(user.to_owned(), password.to_owned());
         connection.auth(&[Mechanism::Plain, Mechanism::Login], &credentials).await?;
     }
     Ok(connection)
