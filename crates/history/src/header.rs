@@ -4,6 +4,7 @@
 //! process exits before writing the pending slots, the next process replays them from the header, so no
 //! request is counted twice.
 
+use bytes::{Buf, BufMut};
 use temps_core::history::Resolution;
 use temps_core::model::{EnvironmentId, InstanceId, ReleaseId};
 
@@ -28,38 +29,38 @@ pub(crate) fn copy_offset(generation: u64) -> usize {
 
 /// Encodes one header copy.
 pub(crate) fn encode(time_series: &TimeSeries) -> Vec<u8> {
-    let mut out = Writer(MAGIC.to_vec());
-    out.write_u32(FORMAT_VERSION);
+    let mut out = MAGIC.to_vec();
+    out.put_u32_le(FORMAT_VERSION);
     let (kind, subject_id) = time_series.id.key();
-    out.write_u32(kind.into());
-    out.write_u64(time_series.id.environment().0);
-    out.write_u64(subject_id);
-    out.write_u64(time_series.generation);
-    out.write_u32(time_series.edge.pid);
-    out.write_u64(time_series.edge.counter_epoch);
-    out.write_u32(time_series.last_active);
-    out.write_values(&time_series.total);
+    out.put_u32_le(kind.into());
+    out.put_u64_le(time_series.id.environment().0);
+    out.put_u64_le(subject_id);
+    out.put_u64_le(time_series.generation);
+    out.put_u32_le(time_series.edge.pid);
+    out.put_u64_le(time_series.edge.counter_epoch);
+    out.put_u32_le(time_series.last_active);
+    time_series.total.0.iter().for_each(|n| out.put_u64_le(*n));
     for ring in &time_series.rings {
-        out.write_u32(ring.end);
-        out.write_u32(ring.empty_from);
-        out.write_u32(ring.open_step.start);
-        out.write_u32(ring.open_step.seconds);
-        out.write_values(&ring.open_step.values);
+        out.put_u32_le(ring.end);
+        out.put_u32_le(ring.empty_from);
+        out.put_u32_le(ring.open_step.start);
+        out.put_u32_le(ring.open_step.seconds);
+        ring.open_step.values.0.iter().for_each(|n| out.put_u64_le(*n));
     }
     let slots = time_series
         .pending_slots
         .iter()
         .filter_map(|(step, slot)| Some((step, slot.encode(time_series.id, *step)?)));
     let slots: Vec<_> = slots.collect();
-    out.write_u32(u32::try_from(slots.len()).unwrap_or(u32::MAX));
+    out.put_u32_le(u32::try_from(slots.len()).unwrap_or(u32::MAX));
     for (step, slot) in slots {
-        out.write_u32(u32::try_from(step.seconds()).unwrap_or(u32::MAX));
-        out.0.extend_from_slice(&slot);
+        out.put_u32_le(u32::try_from(step.seconds()).unwrap_or(u32::MAX));
+        out.extend_from_slice(&slot);
     }
-    out.0.resize(HEADER_COPY_BYTES - 4, 0);
-    let checksum = crc32fast::hash(&out.0);
-    out.write_u32(checksum);
-    out.0
+    out.resize(HEADER_COPY_BYTES - 4, 0);
+    let checksum = crc32fast::hash(&out);
+    out.put_u32_le(checksum);
+    out
 }
 
 /// Decodes the newer of the two header copies. Returns `None` if the newer copy cannot be identified, because
@@ -80,16 +81,16 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<TimeSeries> {
 
 fn decode_copy(bytes: &[u8]) -> Option<TimeSeries> {
     let (content, checksum) = bytes.split_at_checked(HEADER_COPY_BYTES - 4)?;
-    if Reader(checksum).read_u32()? != crc32fast::hash(content) {
+    if checksum != crc32fast::hash(content).to_le_bytes() {
         return None;
     }
-    let mut reader = Reader(content);
-    if reader.read_bytes(MAGIC.len())? != MAGIC || reader.read_u32()? != FORMAT_VERSION {
+    let mut reader = content.strip_prefix(&MAGIC)?;
+    if reader.try_get_u32_le().ok()? != FORMAT_VERSION {
         return None;
     }
-    let kind = reader.read_u32()?;
-    let environment = EnvironmentId(reader.read_u64()?);
-    let release = ReleaseId(reader.read_u64()?);
+    let kind = reader.try_get_u32_le().ok()?;
+    let environment = EnvironmentId(reader.try_get_u64_le().ok()?);
+    let release = ReleaseId(reader.try_get_u64_le().ok()?);
     let series = match kind {
         1 => Series::Environment(environment),
         2 => Series::Release(environment, release),
@@ -100,65 +101,32 @@ fn decode_copy(bytes: &[u8]) -> Option<TimeSeries> {
     };
     let width = series.width();
     let mut time_series = TimeSeries::new(series, 0);
-    time_series.generation = reader.read_u64()?;
-    time_series.edge = EdgeId { pid: reader.read_u32()?, counter_epoch: reader.read_u64()? };
-    time_series.last_active = reader.read_u32()?;
-    time_series.total = reader.read_values(width)?;
+    time_series.generation = reader.try_get_u64_le().ok()?;
+    time_series.edge =
+        EdgeId { pid: reader.try_get_u32_le().ok()?, counter_epoch: reader.try_get_u64_le().ok()? };
+    time_series.last_active = reader.try_get_u32_le().ok()?;
+    time_series.total = read_values(&mut reader, width)?;
     for ring in &mut time_series.rings {
-        let end = reader.read_u32()?;
-        let empty_from = reader.read_u32()?;
+        let end = reader.try_get_u32_le().ok()?;
+        let empty_from = reader.try_get_u32_le().ok()?;
         let open_step = OpenStep {
-            start: reader.read_u32()?,
-            seconds: reader.read_u32()?,
-            values: reader.read_values(width)?,
+            start: reader.try_get_u32_le().ok()?,
+            seconds: reader.try_get_u32_le().ok()?,
+            values: read_values(&mut reader, width)?,
         };
         *ring = Ring { step: ring.step, end, open_step, empty_from };
     }
-    for _ in 0..reader.read_u32()? {
-        let step = Resolution::from_seconds(reader.read_u32()?.into())?;
-        let slot = Slot::decode(reader.read_bytes(Slot::size(series))?, series, step)?;
+    for _ in 0..reader.try_get_u32_le().ok()? {
+        let step = Resolution::from_seconds(reader.try_get_u32_le().ok()?.into())?;
+        let slot = Slot::decode(reader.split_off(..Slot::size(series))?, series, step)?;
         time_series.pending_slots.push((step, slot));
     }
     time_series.is_dirty = false;
     Some(time_series)
 }
 
-struct Writer(Vec<u8>);
-
-impl Writer {
-    fn write_u32(&mut self, n: u32) {
-        self.0.extend_from_slice(&n.to_le_bytes());
-    }
-
-    fn write_u64(&mut self, n: u64) {
-        self.0.extend_from_slice(&n.to_le_bytes());
-    }
-
-    fn write_values(&mut self, values: &Values) {
-        values.0.iter().for_each(|n| self.write_u64(*n));
-    }
-}
-
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn read_bytes(&mut self, n: usize) -> Option<&'a [u8]> {
-        let (bytes, rest) = self.0.split_at_checked(n)?;
-        self.0 = rest;
-        Some(bytes)
-    }
-
-    fn read_u32(&mut self) -> Option<u32> {
-        self.read_bytes(4)?.try_into().ok().map(u32::from_le_bytes)
-    }
-
-    fn read_u64(&mut self) -> Option<u64> {
-        self.read_bytes(8)?.try_into().ok().map(u64::from_le_bytes)
-    }
-
-    fn read_values(&mut self, width: usize) -> Option<Values> {
-        (0..width).map(|_| self.read_u64()).collect::<Option<_>>().map(Values)
-    }
+fn read_values(reader: &mut &[u8], width: usize) -> Option<Values> {
+    (0..width).map(|_| reader.try_get_u64_le().ok()).collect::<Option<_>>().map(Values)
 }
 
 #[cfg(test)]

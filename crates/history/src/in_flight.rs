@@ -17,15 +17,14 @@ pub(crate) struct InFlightPeaks {
 impl InFlightPeaks {
     /// Updates the peaks from a report.
     pub(crate) fn observe(&mut self, report: &EdgeReport) {
-        let releases = |(environment, releases): (_, &BTreeMap<_, u64>)| {
-            let to_gauge = |(release, n): (&_, &u64)| (Series::InFlight(environment, *release), *n);
-            releases.iter().map(to_gauge).collect::<Vec<_>>()
-        };
-        let counts: BTreeMap<_, _> =
-            report.in_flight_by_release.iter().map(|(id, counts)| (*id, counts)).flat_map(releases).collect();
-        for (series, n) in &counts {
-            let peak = self.peaks.entry(*series).or_default();
-            *peak = (*n).max(*peak);
+        let mut counts = BTreeMap::new();
+        for (environment, releases) in &report.in_flight_by_release {
+            for (release, n) in releases {
+                let series = Series::InFlight(*environment, *release);
+                counts.insert(series, *n);
+                let peak = self.peaks.entry(series).or_default();
+                *peak = (*n).max(*peak);
+            }
         }
         self.latest_counts = Some(counts);
     }

@@ -19,7 +19,8 @@ use temps_core::routing::table::{InternalHostname, Table};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet, spawn_local};
+use tokio::task::{JoinSet, spawn_local};
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
 
 use crate::client::connections::listeners::set_socket_options;
@@ -36,8 +37,8 @@ type PortsByName = BTreeMap<(EnvironmentId, String), BTreeSet<u16>>;
 /// Accepts connections from placeholder containers until dropped.
 #[derive(Debug)]
 pub(crate) struct NameListener {
+    _task: AbortOnDropHandle<()>,
     ports: watch::Sender<PortsByName>,
-    task: JoinHandle<()>,
 }
 
 impl NameListener {
@@ -55,7 +56,7 @@ impl NameListener {
         let listener = UnixListener::bind(directory.join(EDGE_SOCKET_NAME))?;
         let (ports, ports_rx) = watch::channel(PortsByName::new());
         let task = spawn_local(accept_name_containers(listener, directory, ports_rx, workers));
-        Ok(Self { ports, task })
+        Ok(Self { _task: AbortOnDropHandle::new(task), ports })
     }
 
     /// Updates the names and ports from a new routing table.
@@ -68,12 +69,6 @@ impl NameListener {
             *current = ports;
             is_changed
         });
-    }
-}
-
-impl Drop for NameListener {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -19,7 +19,7 @@ use temps_core::routing::table::{Certificates, EdgeReport, Table};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::process::config::EdgeConfig;
@@ -47,12 +47,13 @@ pub struct LinkOptions {
 /// The connection between a server and its edge, maintained until this value is dropped.
 #[derive(Debug)]
 pub struct Link {
+    /// The first field, so that the task is aborted before its channels close.
+    task: AbortOnDropHandle<()>,
     options: LinkOptions,
     tables: watch::Sender<Option<Arc<Table>>>,
     certificates: watch::Sender<Option<Certificates>>,
     reports: watch::Receiver<EdgeReport>,
-    stop_tx: Option<oneshot::Sender<Duration>>,
-    task: Option<JoinHandle<()>>,
+    stop_tx: oneshot::Sender<Duration>,
 }
 
 impl Link {
@@ -74,8 +75,8 @@ impl Link {
             report_tx,
             child: None,
         };
-        let task = tokio::spawn(link_task.run(stop_rx));
-        Self { options, tables, certificates, reports, stop_tx: Some(stop_tx), task: Some(task) }
+        let task = AbortOnDropHandle::new(tokio::spawn(link_task.run(stop_rx)));
+        Self { task, options, tables, certificates, reports, stop_tx }
     }
 
     /// Sends a routing table to the edge. Only the latest table is delivered.
@@ -118,19 +119,9 @@ impl Link {
 
     /// Stops the edge, giving in-flight requests up to `grace` to finish. Use this only when the node itself
     /// is shutting down.
-    pub async fn stop(mut self, grace: Duration) {
-        if let (Some(stop_tx), Some(task)) = (self.stop_tx.take(), self.task.as_mut()) {
-            let _ = stop_tx.send(grace);
-            let _ = tokio::time::timeout(grace + STARTUP_TIMEOUT, task).await;
-        }
-    }
-}
-
-impl Drop for Link {
-    fn drop(&mut self) {
-        if let Some(task) = &self.task {
-            task.abort();
-        }
+    pub async fn stop(self, grace: Duration) {
+        let _ = self.stop_tx.send(grace);
+        let _ = tokio::time::timeout(grace + STARTUP_TIMEOUT, self.task).await;
     }
 }
 

@@ -11,29 +11,23 @@ use tokio::time::Instant;
 
 use super::observed::{IoObserver, ObservedIo};
 
-/// Records the time of each read from a connection.
-#[derive(Debug)]
-pub(crate) struct ReadTracker(Rc<Cell<Instant>>);
-
-/// The time of a connection's last read.
-#[derive(Debug)]
+/// The time of a connection's last read. Clones share that time.
+#[derive(Clone, Debug)]
 pub(crate) struct LastRead(Rc<Cell<Instant>>);
 
-impl ReadTracker {
-    /// Wraps `io`. The time of the last read is initially the current time.
-    pub(crate) fn wrap<T>(io: T) -> (ObservedIo<T, Self>, LastRead) {
-        let last_read_at = Rc::new(Cell::new(Instant::now()));
-        (ObservedIo { io, observer: Self(Rc::clone(&last_read_at)) }, LastRead(last_read_at))
-    }
-}
-
 impl LastRead {
+    /// Records the reads of `io`. The time of the last read is initially the current time.
+    pub(crate) fn track<T>(io: T) -> (ObservedIo<T, Self>, Self) {
+        let last_read = Self(Rc::new(Cell::new(Instant::now())));
+        (ObservedIo { io, observer: last_read.clone() }, last_read)
+    }
+
     pub(crate) fn elapsed(&self) -> Duration {
         self.0.get().elapsed()
     }
 }
 
-impl IoObserver for ReadTracker {
+impl IoObserver for LastRead {
     fn on_read(&mut self, _: &[u8]) {
         self.0.set(Instant::now());
     }

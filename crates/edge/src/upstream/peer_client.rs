@@ -25,7 +25,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::debug;
 
-use super::last_read::{LastRead, ReadTracker};
+use super::last_read::LastRead;
 use super::read_ahead::ReadAhead;
 use super::upgrade::handshake;
 use crate::client::connections::socket::AsTcpStream;
@@ -267,7 +267,7 @@ impl PeerLink {
         // Discard undelivered data on close. The kernel would otherwise keep retransmitting it, and a request
         // could reach the peer long after its client got an error.
         SockRef::from(stream.get_ref().0.tcp()).set_linger(Some(Duration::ZERO))?;
-        let (stream, last_read) = ReadTracker::wrap(stream);
+        let (stream, last_read) = LastRead::track(stream);
         let (sender, connection) = http2::Builder::new(LocalExecutor)
             .timer(TokioTimer::new())
             .initial_stream_window_size(256 * 1024)
