@@ -1,30 +1,12 @@
-//! Matches patterns whose only wildcard is `*`, in O(pattern length * text length) time.
+//! Matches patterns whose only wildcard is `*`.
 
 /// Matches a branch or a tag. `*` matches any characters.
 pub(crate) fn matches_name(pattern: &str, name: &str) -> bool {
-    let (pattern, text) = (pattern.as_bytes(), name.as_bytes());
-    let (mut p, mut t) = (0, 0);
-    // Backtracking point: the position of the last `*`, and the end of the text it has matched.
-    let mut last_star: Option<(usize, usize)> = None;
-    while t < text.len() {
-        match pattern.get(p) {
-            Some(b'*') => {
-                last_star = Some((p, t));
-                p += 1;
-            }
-            Some(c) if *c == text[t] => {
-                p += 1;
-                t += 1;
-            }
-            _ => match last_star {
-                Some((star_index, matched_end)) => {
-                    last_star = Some((star_index, matched_end + 1));
-                    p = star_index + 1;
-                    t = matched_end + 1;
-                }
-                None => return false,
-            },
-        }
-    }
-    pattern[p..].iter().all(|c| *c == b'*')
+    let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let Some(text) = name.strip_prefix(prefix).and_then(|text| text.strip_suffix(suffix)) else {
+        return false;
+    };
+    // The first occurrence of each part leaves the most text for the following parts.
+    middle.split('*').try_fold(text, |text, part| Some(text.split_once(part)?.1)).is_some()
 }

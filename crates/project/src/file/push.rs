@@ -124,6 +124,9 @@ mod tests {
             ("a*b*c", "acb", false),
             ("*-rc", "v1-rc", true),
             ("main", "main2", false),
+            ("ab*ba", "aba", false),
+            ("*ab*ab*", "ab", false),
+            ("a**b", "ab", true),
         ] {
             assert_eq!(matches_name(pattern, name), expected, "{pattern} {name}");
         }
