@@ -1,8 +1,9 @@
 //! Warnings and the confirmation prompt that guard against deploying to the wrong project.
 
-use temps_wire::client::{Client, ClientError};
+use temps_wire::client::{Api, Client};
 use temps_wire::proto::ListProjectsRequest;
 
+use crate::connection::affects_all_requests;
 use crate::exit::Failure;
 use crate::job::DeployJob;
 use crate::screen::{ConfirmMode, Screen, escape};
@@ -46,15 +47,10 @@ fn conflicting_name(job: &DeployJob) -> Option<&str> {
 }
 
 async fn is_new(client: &Client, project: &str) -> Result<bool, Failure> {
-    let result = client.call(|mut api| async move { api.list_projects(ListProjectsRequest {}).await }).await;
-    match result {
+    match client.send(&ListProjectsRequest {}, Api::list_projects).await {
         Ok(response) => Ok(!response.names.iter().any(|name| name == project)),
         // The deployment would hit the same error later, so fail now.
-        Err(
-            error @ (ClientError::Unreachable { .. }
-            | ClientError::NoQuorum { .. }
-            | ClientError::Unauthenticated { .. }),
-        ) => Err(error.into()),
+        Err(error) if affects_all_requests(&error) => Err(error.into()),
         Err(_) => Ok(false),
     }
 }

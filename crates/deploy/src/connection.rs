@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use temps_identity::token::ApiToken;
-use temps_wire::client::{Client, ClientError};
+use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ListNodesRequest, Node};
 use temps_wire::wording::harms;
 
@@ -17,7 +17,25 @@ pub fn connect(endpoints: Vec<String>, token: &ApiToken) -> Client {
 
 /// Returns all nodes, as seen by the responding node.
 pub async fn fetch_nodes(client: &Client) -> Result<Vec<Node>, Failure> {
-    Ok(client.call(|mut api| async move { api.list_nodes(ListNodesRequest {}).await }).await?.nodes)
+    Ok(client.send(&ListNodesRequest {}, Api::list_nodes).await?.nodes)
+}
+
+/// Returns an empty response for a project or an environment that does not exist yet.
+pub fn or_empty<T: Default>(result: Result<T, ClientError>) -> Result<T, ClientError> {
+    match result {
+        Err(ClientError::NotFound { .. }) => Ok(T::default()),
+        result => result,
+    }
+}
+
+/// Returns whether the cluster cannot handle any request at the moment.
+pub(crate) fn is_outage(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unreachable { .. } | ClientError::NoQuorum { .. })
+}
+
+/// Returns whether every other request would fail with the same error.
+pub(crate) fn affects_all_requests(error: &ClientError) -> bool {
+    is_outage(error) || matches!(error, ClientError::Unauthenticated { .. })
 }
 
 /// Prints a notice from the API client, such as "still waiting" or a warning that a response may be stale.

@@ -15,7 +15,7 @@ use crate::screen::{Screen, escape};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the databases that the token may view, or `None` if the node is too old or the request fails.
+/// Returns the databases that the token may view, or `None` if the request fails.
 pub(crate) async fn list(client: &Client) -> Option<Vec<Database>> {
     Some(client.send(&ListDatabasesRequest {}, Api::list_databases).await.ok()?.databases)
 }

@@ -8,6 +8,7 @@ use temps_project::needs::{KeyFormat, Need, Remedy};
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ListSecretsRequest, ListVariablesRequest};
 
+use crate::connection::or_empty;
 use crate::screen::escape;
 
 /// Warns that applying the suggested fixes can harm an application that is already in use.
@@ -39,17 +40,12 @@ impl Application<'_> {
         let (project, environment) = (self.project.to_owned(), self.environment.to_owned());
         let secrets = ListSecretsRequest { project: project.clone(), environment: environment.clone() };
         let variables = ListVariablesRequest { project, environment, values: false };
-        match tokio::try_join!(
+        let (variables, secrets) = or_empty(tokio::try_join!(
             client.send(&variables, Api::list_variables),
             client.send(&secrets, Api::list_secrets)
-        ) {
-            Ok((variables, secrets)) => Ok([
-                variables.variables.into_keys().collect(),
-                secrets.secrets.into_iter().map(|secret| secret.name).collect(),
-            ]),
-            Err(ClientError::NotFound { .. }) => Ok(Default::default()),
-            Err(error) => Err(error),
-        }
+        ))?;
+        let secrets = secrets.secrets.into_iter().map(|secret| secret.name);
+        Ok([variables.variables.into_keys().collect(), secrets.collect()])
     }
 
     pub fn database_name(self, engine: DatabaseEngine) -> String {

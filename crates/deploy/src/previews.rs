@@ -2,20 +2,17 @@
 
 use temps_core::previews::{choose_name, stored_branch};
 use temps_core::pushed_refs::BRANCH_PREFIX;
-use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::client::{Api, Client};
 use temps_wire::proto::{ListPreviewsRequest, Preview, RemovePreviewRequest};
 
+use crate::connection::or_empty;
 use crate::exit::Failure;
 use crate::screen::{Screen, escape};
 
 /// Lists a project's previews. A project that does not exist yet has none.
 pub async fn existing_previews(client: &Client, project: &str) -> Result<Vec<Preview>, Failure> {
     let request = ListPreviewsRequest { project: project.to_owned() };
-    match client.send(&request, Api::list_previews).await {
-        Ok(response) => Ok(response.previews),
-        Err(ClientError::NotFound { .. }) => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
-    }
+    Ok(or_empty(client.send(&request, Api::list_previews).await)?.previews)
 }
 
 /// Returns the project's previews of branches, without those of pull requests.

@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use temps_core::model::{Commit, Origin, PREVIEW_ENVIRONMENT, Phase};
 use temps_project::Directory;
 use temps_project::push::DeployTarget;
-use temps_wire::client::{Api, Client, ClientError, new_idempotency_key};
+use temps_wire::client::{Api, Client, new_idempotency_key};
 use temps_wire::proto::{Accepted, ListDeploymentsRequest};
 
 use crate::exit::{Code, Failure, finish};
@@ -115,13 +115,8 @@ impl Deployer {
             environment: environment.to_owned(),
             limit: 100,
         };
-        let deployments = match self.client.send(&request, Api::list_deployments).await {
-            Ok(response) => response.deployments,
-            // The project or the environment is new.
-            Err(ClientError::NotFound { .. }) => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
-        let past_deployments = deployments.into_iter().map(|deployment| {
+        let response = connection::or_empty(self.client.send(&request, Api::list_deployments).await)?;
+        let past_deployments = response.deployments.into_iter().map(|deployment| {
             let has_succeeded = Phase::from_name(&deployment.phase) == Some(Phase::Succeeded);
             let commit = deployment.commit.unwrap_or_default();
             PastDeployment {

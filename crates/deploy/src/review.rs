@@ -3,6 +3,7 @@
 use temps_wire::client::ClientError;
 use temps_wire::proto::{Accepted, Comparison};
 
+use crate::connection::affects_all_requests;
 use crate::exit::{Code, Failure};
 use crate::screen::{ConfirmMode, Screen, escape};
 
@@ -28,11 +29,7 @@ impl Review {
     ) -> Result<Self, Failure> {
         let comparison = match response {
             Ok(comparison) => comparison,
-            Err(
-                error @ (ClientError::Unreachable { .. }
-                | ClientError::NoQuorum { .. }
-                | ClientError::Unauthenticated { .. }),
-            ) => return Err(error.into()),
+            Err(error) if affects_all_requests(&error) => return Err(error.into()),
             Err(ClientError::Unsupported { .. }) => {
                 screen.warn("the node runs an older version of Temps, which does not compare this with the live release");
                 return Ok(Self(None));

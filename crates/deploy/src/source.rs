@@ -7,13 +7,14 @@ mod upload;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use temps_core::text;
 use temps_project::DetectedProject;
 use temps_project::build_plan::BuildPlan;
 use temps_project::bundle::{self, Bundle, BundleError};
-use temps_wire::client::Client;
+use temps_wire::client::{Api, Client};
+use temps_wire::proto::HasBundleRequest;
 
 use crate::exit::Failure;
 use crate::job::DeployJob;
@@ -32,7 +33,7 @@ pub(crate) async fn send(
         BuildPlan::Image { .. } => "source",
     };
     let bytes = bundle.bytes;
-    if upload::is_bundle_stored(client, &bundle.digest).await? {
+    if client.send(&HasBundleRequest { digest: bundle.digest.clone() }, Api::has_bundle).await?.stored {
         screen.note(&format!("The cluster already has this {kind} ({})", text::bytes(bytes)));
     } else {
         let (nodes, size) = match delta::upload(client, &job.project, &bundle, screen).await? {
@@ -46,15 +47,6 @@ pub(crate) async fn send(
     Ok(())
 }
 
-/// Stops the packing thread when dropped.
-struct StopOnDrop(Arc<AtomicBool>);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 pub async fn pack(
     screen: &mut Screen,
     job: &mut DeployJob,
@@ -63,25 +55,21 @@ pub async fn pack(
     let directory = job.directory.clone();
     report_generated_dockerfile(screen, job, build_plan);
     let plan = build_plan.pack_plan(&directory, &job.file.build).map_err(to_failure)?;
-    let stop_guard = StopOnDrop(Arc::new(AtomicBool::new(false)));
-    let should_stop = Arc::clone(&stop_guard.0);
-    let (bytes_done, bytes_total) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let (done_counter, total_counter) = (Arc::clone(&bytes_done), Arc::clone(&bytes_total));
+    // The thread stops when the counters are dropped, because nobody waits for the bundle then.
+    let counters = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
+    let weak_counters = Arc::downgrade(&counters);
     let pack_task = tokio::task::spawn_blocking(move || {
         bundle::pack(&directory, &plan, |bytes_done, bytes_total| {
-            done_counter.store(bytes_done, Ordering::Relaxed);
-            total_counter.store(bytes_total, Ordering::Relaxed);
-            if should_stop.load(Ordering::Relaxed) {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
+            let Some(counters) = weak_counters.upgrade() else { return ControlFlow::Break(()) };
+            let [done, total] = &*counters;
+            done.store(bytes_done, Ordering::Relaxed);
+            total.store(bytes_total, Ordering::Relaxed);
+            ControlFlow::Continue(())
         })
     });
-    let bundle = upload::with_progress_bar(screen, "Packing", &bytes_done, &bytes_total, pack_task)
-        .await
-        .map_err(Failure::other)?;
-    drop(stop_guard);
+    let [done, total] = &*counters;
+    let bundle =
+        upload::with_progress_bar(screen, "Packing", done, total, pack_task).await.map_err(Failure::other)?;
     let bundle = bundle.map_err(to_failure)?;
     left_out::record(screen, job, &bundle);
     let files = if bundle.files == 1 { "1 file".to_owned() } else { format!("{} files", bundle.files) };

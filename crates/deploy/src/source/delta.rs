@@ -11,6 +11,7 @@ use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{BundleBase, BundleDeltaChunk, GetBundleBaseRequest};
 
 use super::upload::{stream_chunks, with_progress_bar};
+use crate::connection::is_outage;
 use crate::screen::{Screen, escape};
 
 pub(super) struct SentDelta {
@@ -33,8 +34,8 @@ pub(super) async fn upload(
     let base = match client.send(&request, Api::get_bundle_base).await {
         Ok(base) if !base.digest.is_empty() => base,
         Err(error) if is_outage(&error) => return Err(error),
-        // Fall back to a full upload if the project is new, the node is older than 0.16, or the token lacks
-        // permission. A missing permission is reported later, by the deployment request.
+        // Fall back to a full upload if the project is new or the token lacks permission. A missing permission
+        // is reported later, by the deployment request.
         Ok(_) | Err(_) => return Ok(None),
     };
     let encoded = encode(bundle, &base).await.inspect_err(|error| report_fallback(screen, error));
@@ -70,10 +71,6 @@ async fn encode(bundle: &Bundle, base: &BundleBase) -> io::Result<Option<(Arc<Fi
     let encode =
         move || Ok(delta::encode(&bundle, &index, &out, || Ok(()))?.map(|bytes| (Arc::new(out), bytes)));
     tokio::task::spawn_blocking(encode).await?
-}
-
-fn is_outage(error: &ClientError) -> bool {
-    matches!(error, ClientError::Unreachable { .. } | ClientError::NoQuorum { .. })
 }
 
 fn report_fallback(screen: &mut Screen, reason: &impl Display) {

@@ -2,7 +2,7 @@
 //! tag moves.
 
 use temps_core::model::{NodeId, Source};
-use temps_wire::client::Client;
+use temps_wire::client::{Api, Client};
 use temps_wire::proto::{ResolveImageRequest, ResolveImageResponse};
 
 use crate::exit::Failure;
@@ -14,13 +14,7 @@ const MAX_REFERENCE_LEN: usize = 512;
 /// Asks the cluster to resolve `reference` to an image ID.
 pub async fn look_up_image(client: &Client, reference: &str) -> Result<ResolveImageResponse, Failure> {
     validate_reference(reference)?;
-    let response = client
-        .call(|mut api| {
-            let request = ResolveImageRequest { reference: reference.to_owned() };
-            async move { api.resolve_image(request).await }
-        })
-        .await?;
-    Ok(response)
+    Ok(client.send(&ResolveImageRequest { reference: reference.to_owned() }, Api::resolve_image).await?)
 }
 
 /// Resolves `reference` to a deployment source and prints the image ID.

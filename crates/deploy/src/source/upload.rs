@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use temps_wire::client::{Client, ClientError};
-use temps_wire::proto::{BundleChunk, HasBundleRequest};
+use temps_wire::client::Client;
+use temps_wire::proto::BundleChunk;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -18,17 +18,6 @@ use temps_project::bundle::Bundle;
 
 const CHUNK_BYTES: usize = 256 * 1024;
 const READ_AHEAD_CHUNKS: usize = 4;
-
-/// Returns whether the cluster already stores the bundle with this digest.
-pub(super) async fn is_bundle_stored(client: &Client, digest: &str) -> Result<bool, ClientError> {
-    let response = client
-        .call(|mut api| {
-            let request = HasBundleRequest { digest: digest.to_owned() };
-            async move { api.has_bundle(request).await }
-        })
-        .await?;
-    Ok(response.stored)
-}
 
 /// Uploads a bundle and returns the names of the nodes that store it. A retry restarts from the first byte.
 pub(super) async fn upload(
@@ -63,12 +52,17 @@ pub(super) fn stream_chunks<T: Send + 'static>(
         let mut offset = 0;
         loop {
             let mut data = vec![0; CHUNK_BYTES];
-            // Reading our own temp file fails only on a disk error. The cluster then rejects the truncated
-            // upload because its digest and size are wrong.
-            let Ok(n) = read_full(&file, &mut data, offset) else { return };
-            if n == 0 {
-                return;
-            }
+            #[cfg(unix)]
+            let result = std::os::unix::fs::FileExt::read_at(&*file, &mut data, offset);
+            #[cfg(windows)]
+            let result = std::os::windows::fs::FileExt::seek_read(&*file, &mut data, offset);
+            let n = match result {
+                Ok(n @ 1..) => n,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                // Reading our own temp file fails only on a disk error. The cluster then rejects the truncated
+                // upload because its digest and size are wrong.
+                Ok(0) | Err(_) => return,
+            };
             data.truncate(n);
             if sender.blocking_send(to_message(data)).is_err() {
                 return;
@@ -78,24 +72,6 @@ pub(super) fn stream_chunks<T: Send + 'static>(
         }
     });
     ReceiverStream::new(receiver)
-}
-
-fn read_full(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-    let mut bytes_read = 0;
-    while bytes_read < buffer.len() {
-        let (rest, position) = (&mut buffer[bytes_read..], offset + bytes_read as u64);
-        #[cfg(unix)]
-        let result = std::os::unix::fs::FileExt::read_at(file, rest, position);
-        #[cfg(windows)]
-        let result = std::os::windows::fs::FileExt::seek_read(file, rest, position);
-        match result {
-            Ok(0) => break,
-            Ok(n) => bytes_read += n,
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(bytes_read)
 }
 
 /// Awaits `task`, showing a progress bar if the terminal supports it.
@@ -109,7 +85,9 @@ pub(super) async fn with_progress_bar<T>(
     if !screen.options.can_redraw {
         return task.await;
     }
-    let bar = ProgressBar::new(0).with_message(label).with_style(progress_style());
+    let style = ProgressStyle::with_template("  {msg}  {bar:30}  {bytes} of {total_bytes}  {bytes_per_sec}")
+        .expect("the progress bar template should be valid");
+    let bar = ProgressBar::new(0).with_message(label).with_style(style);
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
     let mut task = std::pin::pin!(task);
     let result = loop {
@@ -123,9 +101,4 @@ pub(super) async fn with_progress_bar<T>(
     };
     bar.finish_and_clear();
     result
-}
-
-fn progress_style() -> ProgressStyle {
-    ProgressStyle::with_template("  {msg}  {bar:30}  {bytes} of {total_bytes}  {bytes_per_sec}")
-        .expect("the progress bar template should be valid")
 }

@@ -1,6 +1,6 @@
 //! The state of a deployment and its instances, derived from its events.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use temps_core::model::EventType;
 use temps_core::text;
@@ -9,7 +9,6 @@ use temps_wire::proto::Event;
 use crate::timeline;
 
 const SERVING_STATE: &str = "serving";
-const BUILDING_PHASE: &str = "building the image";
 const REPLACING_PHASE: &str = "replacing instances";
 /// The phases that end with the first event of an instance. Storing the image does not, because the first
 /// instance can start meanwhile.
@@ -52,7 +51,7 @@ impl ProgressBoard {
                 self.rows.retain(|row| row.instance != event.instance);
                 return;
             }
-            EventType::Building => return self.enter_phase(BUILDING_PHASE, now),
+            EventType::Building => return self.enter_phase("building the image", now),
             EventType::Storing => return self.enter_phase("storing the image", now),
             // Skip the "copying the image" phase if instances already started while the image was being
             // stored.
@@ -79,13 +78,6 @@ impl ProgressBoard {
                 state,
                 state_changed_at: now,
             }),
-        }
-    }
-
-    /// Detects the end of the build from the build log, because older log formats have no `storing` event.
-    pub(super) fn apply_build_line(&mut self, line: &[u8], now: Instant) {
-        if self.phase == BUILDING_PHASE && line.starts_with(b"built sha256:") {
-            self.enter_phase("storing the image", now);
         }
     }
 
@@ -128,10 +120,9 @@ impl ProgressBoard {
 
 /// Formats the elapsed time in whole seconds, so that the line does not flicker.
 fn format_elapsed(now: Instant, since: Instant) -> String {
-    let seconds = Duration::from_secs(now.saturating_duration_since(since).as_secs());
-    match u64::try_from(seconds.as_millis()) {
-        Ok(0) | Err(_) => "0s".to_owned(),
-        Ok(millis) => text::duration(millis),
+    match now.saturating_duration_since(since).as_secs() {
+        0 => "0s".to_owned(),
+        seconds => text::duration(seconds.saturating_mul(1_000)),
     }
 }
 
@@ -195,7 +186,7 @@ mod tests {
             assert_eq!(board.render_lines(start), [expected]);
         }
         board.apply(&event("building", ""), start);
-        board.apply_build_line(b"built sha256:1a2b", start);
+        board.apply(&event("storing", ""), start);
         assert_eq!(board.render_lines(start), ["storing the image  0s"]);
         board.apply(&event("starting", "i7"), start);
         assert_eq!(board.render_lines(start), ["storing the image  0s", "i7 on n2  starting   0s"]);

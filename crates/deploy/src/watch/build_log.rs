@@ -9,6 +9,8 @@ use temps_wire::proto::{BuildLogRequest, LogLine};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use crate::connection::is_outage;
+
 /// Delay before reopening a broken stream, or before polling again for a log that does not exist yet.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// How long to keep trying to reopen a broken stream.
@@ -55,7 +57,7 @@ impl Drop for BuildLog {
 }
 
 /// Position of the last line returned from a log.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Cursor {
     node: String,
     /// Timestamp of the last returned line. Timestamps are not unique, so `count_at_time` counts the returned
@@ -71,28 +73,20 @@ impl Cursor {
         self.wall_ms = line.wall_ms;
         self.node.clone_from(&line.node);
     }
-}
 
-/// After a reconnect, skips the log lines that were already returned.
-struct DuplicateFilter {
-    wall_ms: u64,
-    lines_to_skip: usize,
-    node: String,
-}
-
-impl DuplicateFilter {
+    /// Returns whether the next line of a reopened log is before this position. Call it on a copy, because it counts
+    /// the position's lines down.
     fn is_duplicate(&mut self, line: &LogLine) -> bool {
         // If the build restarted on another node, its log is new, so nothing needs to be skipped.
         if line.node != self.node || line.wall_ms > self.wall_ms {
-            self.lines_to_skip = 0;
-            self.wall_ms = 0;
+            *self = Self::default();
             return false;
         }
         if line.wall_ms < self.wall_ms {
             return true;
         }
-        let is_duplicate = self.lines_to_skip > 0;
-        self.lines_to_skip = self.lines_to_skip.saturating_sub(1);
+        let is_duplicate = self.count_at_time > 0;
+        self.count_at_time = self.count_at_time.saturating_sub(1);
         is_duplicate
     }
 }
@@ -110,11 +104,7 @@ async fn read_log(client: Client, query: BuildLogQuery, sender: mpsc::Sender<Res
         };
         let error = match client.call(|mut api| async move { api.build_log(request).await }).await {
             Ok(mut lines) => {
-                let mut filter = cursor.as_ref().map(|c| DuplicateFilter {
-                    wall_ms: c.wall_ms,
-                    lines_to_skip: c.count_at_time,
-                    node: c.node.clone(),
-                });
+                let mut filter = cursor.clone();
                 loop {
                     match lines.message().await {
                         Ok(Some(line)) => {
@@ -136,9 +126,7 @@ async fn read_log(client: Client, query: BuildLogQuery, sender: mpsc::Sender<Res
         };
         let outage_start = *failing_since.get_or_insert_with(Instant::now);
         let should_retry = match &error {
-            ClientError::Unreachable { .. } | ClientError::NoQuorum { .. } => {
-                outage_start.elapsed() < RECONNECT_TIMEOUT
-            }
+            error if is_outage(error) => outage_start.elapsed() < RECONNECT_TIMEOUT,
             ClientError::NotFound { .. } => query.wait_for_start,
             _ => false,
         };
@@ -155,7 +143,7 @@ async fn read_log(client: Client, query: BuildLogQuery, sender: mpsc::Sender<Res
 mod tests {
     use temps_wire::proto::LogLine;
 
-    use super::{Cursor, DuplicateFilter};
+    use super::Cursor;
 
     fn line(node: &str, wall_ms: u64) -> LogLine {
         LogLine { node: node.to_owned(), wall_ms, ..LogLine::default() }
@@ -167,16 +155,11 @@ mod tests {
         for wall_ms in [1, 2, 2] {
             cursor.advance(&line("n1", wall_ms));
         }
-        let new_filter = || DuplicateFilter {
-            wall_ms: cursor.wall_ms,
-            lines_to_skip: cursor.count_at_time,
-            node: cursor.node.clone(),
-        };
-        let mut same_node_filter = new_filter();
+        let mut same_node_filter = cursor.clone();
         let duplicate_flags: Vec<bool> =
             [1, 2, 2, 2, 3].iter().map(|ms| same_node_filter.is_duplicate(&line("n1", *ms))).collect();
         assert_eq!(duplicate_flags, [true, true, true, false, false]);
-        let mut other_node_filter = new_filter();
+        let mut other_node_filter = cursor;
         assert!(
             !other_node_filter.is_duplicate(&line("n2", 1))
                 && !other_node_filter.is_duplicate(&line("n2", 1))

@@ -12,9 +12,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use temps_core::model::{EventType, Phase};
 use temps_core::text;
-use temps_wire::client::{Client, ClientError};
+use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{DeploymentDetail, Event, EventId, GetDeploymentRequest, LogLine, Wait};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 
 pub use build_log::{BuildLog, BuildLogQuery};
 pub use printer::EventOutput;
@@ -59,17 +59,10 @@ pub async fn follow(
     interrupt: impl Future<Output = ()>,
 ) -> Result<DeploymentDetail, Failure> {
     let mut printer = ProgressPrinter::new(options.mode, screen);
-    let deadline = Instant::now().checked_add(options.timeout);
-    let timeout = async {
-        match deadline {
-            Some(deadline) => sleep_until(deadline).await,
-            None => std::future::pending().await,
-        }
-    };
     let result = tokio::select! {
         biased;
         () = interrupt => Err(interrupted_failure(options.number)),
-        () = timeout => Err(timeout_failure(options)),
+        () = sleep(options.timeout) => Err(timeout_failure(options)),
         result = stream_events(client, screen, &mut printer, options) => result,
     };
     printer.finish();
@@ -261,7 +254,7 @@ async fn drain_build_log(
 }
 
 pub async fn get_deployment(client: &Client, number: u64) -> Result<DeploymentDetail, ClientError> {
-    client.call(|mut api| async move { api.get_deployment(GetDeploymentRequest { number }).await }).await
+    client.send(&GetDeploymentRequest { number }, Api::get_deployment).await
 }
 
 /// Completes when the process receives Ctrl-C, or SIGTERM (Ctrl-Break on Windows).

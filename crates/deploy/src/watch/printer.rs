@@ -81,7 +81,6 @@ impl ProgressPrinter {
         line: &LogLine,
     ) -> io::Result<()> {
         self.last_output_at = Instant::now();
-        self.board.apply_build_line(&line.text, self.last_output_at);
         let text = escape_bytes(&line.text);
         // Without colours, a prefix marks the line as build output.
         let text = match screen.options.stderr_colours {
