@@ -131,11 +131,11 @@ fn is_manual_title(line: &str) -> bool {
     line.starts_with(".TH ") && line.contains(" Temps")
 }
 
-fn directory_of(path: &Path) -> &Path {
+pub(crate) fn directory_of(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn write_error(path: &Path, error: &io::Error) -> Failure {
+pub(crate) fn write_error(path: &Path, error: &io::Error) -> Failure {
     Failure::other(escape(&format!("cannot write {}: {error}", path.display())))
 }
 

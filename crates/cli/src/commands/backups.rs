@@ -23,6 +23,7 @@ use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::ConfirmArgs;
+use crate::timeline::format_date;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct BackupsArgs {
@@ -106,10 +107,7 @@ pub(super) async fn run(console: &mut Console, args: BackupsArgs) -> Result<Code
 
 fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Failure> {
     let key = read_recovery_key(&console.cwd.join(key_file))?;
-    let path = console.cwd.join(file);
-    let bytes = std::fs::read(&path).map_err(|error| {
-        Failure::usage(format!("cannot read {}: {error}", escape(&path.display().to_string())))
-    })?;
+    let bytes = console.read_file(file)?;
     // Only the full program restores backups, so only it has to prove that it can decode every record. That
     // decoder would add about 4 MB to the client.
     let backup = if cfg!(feature = "client") {
@@ -120,26 +118,19 @@ fn check(console: &mut Console, file: &Path, key_file: &Path) -> Result<Code, Fa
     .map_err(Failure::usage)?;
     let version = escape(&backup.program_version);
     let nodes: Vec<_> = backup.node_names.iter().map(|name| escape(name)).collect();
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({
-            "taken_ms": backup.created_at, "program": backup.program_version, "domain": backup.domain, "nodes": nodes,
-            "projects": backup.project_count, "environments": backup.environment_count,
-        }))?;
-        return Ok(Code::Success);
-    }
-    let created_at =
-        i64::try_from(backup.created_at).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    let created_at = created_at.map_or_else(String::new, |at| {
-        at.to_zoned_datetime(console.screen.options.zone.clone()).strftime("%F %T").to_string()
+    let value = json!({
+        "taken_ms": backup.created_at, "program": backup.program_version, "domain": backup.domain, "nodes": nodes,
+        "projects": backup.project_count, "environments": backup.environment_count,
     });
-    console.screen.print(&format!(
+    let created_at = format_date(backup.created_at, &console.screen.options.zone);
+    let text = format!(
         "The backup is intact.\n\ntaken         {created_at}, by temps {version}\ndomain        {}\nmachines      {}\nprojects      {}\nenvironments  {}",
         escape(&backup.domain),
         nodes.join(", "),
         backup.project_count,
         backup.environment_count,
-    ))?;
-    Ok(Code::Success)
+    );
+    console.print_result(&value, &text)
 }
 
 pub(super) fn read_recovery_key(path: &Path) -> Result<RecoverySecret, Failure> {

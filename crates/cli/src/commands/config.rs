@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::Console;
+use super::{Console, value_name};
 use crate::exit::{Code, Failure};
-use crate::screen::{ColourChoice, Table};
+use crate::screen::Table;
 use crate::settings::Setting;
 use temps_project::file;
 
@@ -72,11 +72,6 @@ fn setting_rows(console: &Console) -> Result<Vec<SettingRow>, Failure> {
     let settings = &console.settings;
     settings.check_cluster()?;
     let unset_row = |name| SettingRow { name, value: "-".to_owned(), origin: "not set".to_owned() };
-    let color_name = |choice| match choice {
-        ColourChoice::Auto => "auto".to_owned(),
-        ColourChoice::Always => "always".to_owned(),
-        ColourChoice::Never => "never".to_owned(),
-    };
     let endpoints = settings.endpoints();
     Ok(vec![
         SettingRow::new("context", settings.context(), |name| name),
@@ -92,7 +87,7 @@ fn setting_rows(console: &Console) -> Result<Vec<SettingRow>, Failure> {
             .selected_project(None)?
             .map_or(unset_row("project"), |project| SettingRow::new("project", project, |name| name)),
         SettingRow::new("environment", settings.environment(None), |name| name),
-        SettingRow::new("color", settings.color(), color_name),
+        SettingRow::new("color", settings.color(), value_name),
         SettingRow::new("utc", settings.utc(), |utc| utc.to_string()),
     ])
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::Table;
-use crate::settings::Credentials;
+use crate::settings::{Context, Credentials};
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum ContextCommand {
@@ -31,11 +31,7 @@ fn switch_context(console: &mut Console, name: String) -> Result<Code, Failure> 
     let user_config = &mut console.settings.user_file;
     user_config.context = Some(name.clone());
     user_config.store(&console.settings.paths.config)?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "context": name }))?;
-    } else {
-        console.screen.print(&format!("Switched to context {name}."))?;
-    }
+    console.print_result(&json!({ "context": name }), &format!("Switched to context {name}."))?;
     warn_if_overridden(console, &name);
     Ok(Code::Success)
 }
@@ -53,34 +49,23 @@ fn list(console: &mut Console) -> Result<Code, Failure> {
     let current_name = console.settings.context().value;
     let tokens = Credentials::load(&console.settings.paths.credentials)?.tokens;
     let contexts = &console.settings.user_file.contexts;
-    if console.screen.is_json() {
-        let entries: Vec<_> = contexts
-            .iter()
-            .map(|(name, context)| {
-                json!({
-                    "name": name,
-                    "current": *name == current_name,
-                    "logged_in": tokens.contains_key(name),
-                    "endpoints": context.endpoints,
-                })
-            })
-            .collect();
-        console.screen.print_json(&json!({ "contexts": entries }))?;
-        return Ok(Code::Success);
-    }
+    let mut entries = Vec::new();
     let mut table = Table::new(["CONTEXT", "CURRENT", "LOGGED IN", "ENDPOINTS"]);
-    for (name, context) in contexts {
-        let current_cell = if *name == current_name { "yes" } else { "" };
-        let logged_in_cell = if tokens.contains_key(name) { "yes" } else { "no" };
+    for (name, Context { endpoints }) in contexts {
+        let (is_current, is_logged_in) = (*name == current_name, tokens.contains_key(name));
+        entries.push(
+            json!({ "name": name, "current": is_current, "logged_in": is_logged_in, "endpoints": endpoints }),
+        );
+        let current_cell = if is_current { "yes" } else { "" };
+        let logged_in_cell = if is_logged_in { "yes" } else { "no" };
         table.add_row([
             name.clone(),
             current_cell.to_owned(),
             logged_in_cell.to_owned(),
-            context.endpoints.join(", "),
+            endpoints.join(", "),
         ]);
     }
-    console.screen.print(&table.render())?;
-    Ok(Code::Success)
+    console.print_result(&json!({ "contexts": entries }), &table.render())
 }
 
 /// Returns the first unused name in the sequence `base`, `base-2`, `base-3` and so on.

@@ -84,14 +84,14 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
         }
         DatabasesCommand::Unlink { database, project, environment, consent } => {
             let target = Target { project, environment };
-            let (project, environment) = (console.project(&target)?, console.environment(&target)?);
+            let (project, environment) = console.target(&target)?;
             let links = fetch(&client, &database).await?.links;
             if !links.iter().any(|link| link.project == project && link.environment == environment) {
                 let reason = format!("there is no link from {project} ({environment}) to {database}");
                 return Err(Failure::other(escape(&reason)).help("`temps databases show` lists the links"));
             }
             let question = wording::unlink_question(&database, &project, &environment);
-            confirm(console, &format!("{question}?"), consent)?;
+            console.confirm(&format!("{question}?"), consent)?;
             let request = UnlinkDatabaseRequest { database, project, environment };
             client.send(&request, Api::unlink_database).await?;
             let UnlinkDatabaseRequest { database, project, environment } = request;
@@ -103,12 +103,12 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
         }
         DatabasesCommand::Url { database, read_only } => {
             let request = DatabaseUrlRequest { database, read_only, operator: false };
-            let url = access::fetch_url(console, &request).await?.url;
+            let url = client.send(&request, Api::show_database_url).await?.url;
             console.print_result(&json!({ "url": url }), &escape(&url))
         }
         DatabasesCommand::Connect { database, port, read_only, client_args } => {
             let request = DatabaseUrlRequest { database, read_only, operator: true };
-            let login = access::fetch_url(console, &request).await?;
+            let login = client.send(&request, Api::show_database_url).await?;
             connect::run(console, &fetch(&client, &request.database).await?, &login, port, &client_args).await
         }
         DatabasesCommand::Import(args) => import::run(console, args).await,
@@ -219,12 +219,7 @@ fn confirm_risks(
     risks: impl IntoIterator<Item = String>,
     consent: ConfirmArgs,
 ) -> Result<(), Failure> {
-    risks.into_iter().try_for_each(|risk| confirm(console, &format!("{risk} Continue?"), consent))
-}
-
-fn confirm(console: &mut Console, question: &str, consent: ConfirmArgs) -> Result<(), Failure> {
-    let mode = console.settings.confirm_mode(consent);
-    console.screen.confirm(&escape(question), mode)
+    risks.into_iter().try_for_each(|risk| console.confirm(&format!("{risk} Continue?"), consent))
 }
 
 async fn fetch(client: &Client, name: &str) -> Result<Database, Failure> {

@@ -19,7 +19,7 @@ use serde_json::json;
 use temps_core::text;
 use temps_deploy::outcome::describe_override;
 use temps_wire::client::Api;
-use temps_wire::proto::{Deployment, ListDeploymentsRequest};
+use temps_wire::proto::{Deployment, Instance, ListDeploymentsRequest};
 use temps_wire::wording::{commit, releases, responses, timings};
 
 use super::project_argument::WithProject;
@@ -205,11 +205,6 @@ async fn list(console: &mut Console, filter: &Filter, limit: u32) -> Result<Code
     let (project, environment) = console.filter(filter)?;
     let request = ListDeploymentsRequest { project, environment, limit };
     let response = console.client()?.send(&request, Api::list_deployments).await?;
-    if console.screen.is_json() {
-        let deployments: Vec<_> = response.deployments.iter().map(json::deployment).collect();
-        console.screen.print_json(&json!({ "deployments": deployments }))?;
-        return Ok(Code::Success);
-    }
     let mut table = Table::new([
         "ID",
         "PROJECT",
@@ -241,8 +236,8 @@ async fn list(console: &mut Console, filter: &Filter, limit: u32) -> Result<Code
             d.commit.as_ref().map(|commit| escape(&commit::format_summary(commit))).unwrap_or_default(),
         ]);
     }
-    console.screen.print(&table.render())?;
-    Ok(Code::Success)
+    let deployments: Vec<_> = response.deployments.iter().map(json::deployment).collect();
+    console.print_result(&json!({ "deployments": deployments }), &table.render())
 }
 
 async fn show(console: &mut Console, number: u64) -> Result<Code, Failure> {
@@ -263,23 +258,26 @@ async fn show(console: &mut Console, number: u64) -> Result<Code, Failure> {
         console.screen.print(&format!("\n{text}"))?;
     }
     if !detail.instances.is_empty() {
-        let mut table = Table::new(["INSTANCE", "PROCESS", "NODE", "RELEASE", "STATE", "LAST CHECK"]);
-        for i in &detail.instances {
-            let last_check = responses::last_result(i).to_owned();
-            let release = format!("r{}", i.release);
-            table.add_row([
-                i.id.clone(),
-                i.process.clone(),
-                i.node.clone(),
-                release,
-                i.state.clone(),
-                last_check,
-            ]);
-        }
-        console.screen.print("")?;
-        console.screen.print(&table.render())?;
+        console.screen.print(&format!("\n{}", render_instances(&detail.instances)))?;
     }
     Ok(Code::Success)
+}
+
+pub(super) fn render_instances(instances: &[Instance]) -> String {
+    let mut table = Table::new(["INSTANCE", "PROCESS", "NODE", "RELEASE", "STATE", "LAST CHECK"]);
+    for i in instances {
+        let last_check = responses::last_result(i).to_owned();
+        let release = format!("r{}", i.release);
+        table.add_row([
+            i.id.clone(),
+            i.process.clone(),
+            i.node.clone(),
+            release,
+            i.state.clone(),
+            last_check,
+        ]);
+    }
+    table.render()
 }
 
 fn render_details(d: &Deployment, created_at: &str) -> String {

@@ -21,18 +21,19 @@ mod tests;
 mod volumes;
 
 use std::cell::OnceCell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use jiff::tz::TimeZone;
+use serde_json::Value;
 use temps_core::text::parse::duration;
 use temps_deploy::{needs, port};
 use temps_wire::client::Client;
 
 use crate::connection;
 use crate::exit::{Code, Failure, finish};
-use crate::screen::{OutputFormat, OutputOptions, Screen, detect_options};
-use crate::settings::{EnvVars, GlobalArgs, Settings};
+use crate::screen::{OutputFormat, OutputOptions, Screen, detect_options, escape};
+use crate::settings::{ConfirmArgs, EnvVars, GlobalArgs, Settings};
 use target::no_project_error;
 
 pub use backups::{BackupSearch, Destination, FoundBackup, RecoverArgs, RecoveryRequest, recover};
@@ -210,13 +211,33 @@ impl Console {
     }
 
     /// Ends a successful command: prints `value` with `--json`, and otherwise `text`, which the caller has escaped.
-    fn print_result(&mut self, value: &serde_json::Value, text: &str) -> Result<Code, Failure> {
+    fn print_result(&mut self, value: &Value, text: &str) -> Result<Code, Failure> {
         if self.screen.is_json() {
             self.screen.print_json(value)?;
         } else {
             self.screen.print(text)?;
         }
         Ok(Code::Success)
+    }
+
+    /// Like [`Self::print_result`], and follows the text with `hint` on stderr.
+    fn print_with_hint(&mut self, value: &Value, text: &str, hint: &str) -> Result<Code, Failure> {
+        self.print_result(value, text)?;
+        if !self.screen.is_json() {
+            self.screen.note(hint);
+        }
+        Ok(Code::Success)
+    }
+
+    /// Fails unless the user answers yes, or has skipped the question with `consent` or `TEMPS_YES`.
+    fn confirm(&mut self, question: &str, consent: ConfirmArgs) -> Result<(), Failure> {
+        self.screen.confirm(&escape(question), self.settings.confirm_mode(consent))
+    }
+
+    /// Reads a file that the command line names.
+    fn read_file(&self, path: &Path) -> Result<Vec<u8>, Failure> {
+        std::fs::read(self.cwd.join(path))
+            .map_err(|error| Failure::usage(escape(&format!("cannot read {}: {error}", path.display()))))
     }
 
     pub(crate) async fn execute(&mut self, command: Commands, root: clap::Command) -> Result<Code, Failure> {
@@ -331,13 +352,11 @@ impl Console {
     }
 
     fn client(&self) -> Result<Client, Failure> {
-        match self.client.get() {
-            Some(client) => Ok(client.clone()),
-            None => {
-                let client = connection::client_from_settings(&self.settings)?;
-                Ok(self.client.get_or_init(|| client).clone())
-            }
+        if let Some(client) = self.client.get() {
+            return Ok(client.clone());
         }
+        let client = connection::client_from_settings(&self.settings)?;
+        Ok(self.client.get_or_init(|| client).clone())
     }
 
     /// Uses `client` instead of the current context's client for the rest of the command.
@@ -373,6 +392,11 @@ impl From<String> for SecretArg {
     fn from(text: String) -> Self {
         Self(text)
     }
+}
+
+/// Returns a flag's value as it is written on the command line.
+fn value_name(value: impl clap::ValueEnum) -> String {
+    value.to_possible_value().expect("no value is skipped").get_name().to_owned()
 }
 
 /// Parses a deployment number: `42` or `#42`.

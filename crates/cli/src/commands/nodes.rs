@@ -95,25 +95,15 @@ pub(super) async fn run(console: &mut Console, command: NodesCommand) -> Result<
         known_nodes::cache_endpoints(console, &nodes);
     }
     match command {
-        NodesCommand::List if console.screen.is_json() => {
-            console
-                .screen
-                .print_json(&json!({ "nodes": nodes.iter().map(json::node).collect::<Vec<_>>() }))?;
-            Ok(Code::Success)
-        }
         NodesCommand::List => {
-            console.screen.print(&render_table(&nodes))?;
-            Ok(Code::Success)
+            let values: Vec<_> = nodes.iter().map(json::node).collect();
+            console.print_result(&json!({ "nodes": values }), &render_table(&nodes))
         }
         NodesCommand::Add(args) => add::run(console, *args).await,
         NodesCommand::Upgrade(args) => upgrade::run(console, *args).await,
         NodesCommand::Show { name } => show(console, find_node(&nodes, &name)?.id).await,
-        NodesCommand::Cordon { name } => {
-            cordon(console, find_node(&nodes, &name)?, CordonAction::Cordon).await
-        }
-        NodesCommand::Uncordon { name } => {
-            cordon(console, find_node(&nodes, &name)?, CordonAction::Uncordon).await
-        }
+        NodesCommand::Cordon { name } => cordon(console, find_node(&nodes, &name)?).await,
+        NodesCommand::Uncordon { name } => uncordon(console, find_node(&nodes, &name)?).await,
         NodesCommand::Drain { name, waiting } => {
             drain::drain(console, find_node(&nodes, &name)?, waiting).await
         }
@@ -128,8 +118,7 @@ pub(super) async fn run(console: &mut Console, command: NodesCommand) -> Result<
 }
 
 async fn show(console: &mut Console, node: u64) -> Result<Code, Failure> {
-    let request = GetNodeRequest { node };
-    let detail = console.client()?.call(|mut api| async move { api.get_node(request).await }).await?;
+    let detail = console.client()?.send(&GetNodeRequest { node }, Api::get_node).await?;
     if console.screen.is_json() {
         console.screen.print_json(&json::node_detail(&detail))?;
         return Ok(Code::Success);
@@ -146,41 +135,23 @@ async fn show(console: &mut Console, node: u64) -> Result<Code, Failure> {
     Ok(Code::Success)
 }
 
-#[derive(Clone, Copy, Debug)]
-enum CordonAction {
-    Cordon,
-    Uncordon,
+async fn cordon(console: &mut Console, node: &Node) -> Result<Code, Failure> {
+    let request = CordonNodeRequest { node: node.id };
+    let no_change = console.client()?.send(&request, Api::cordon_node).await?.no_change;
+    let state = match no_change {
+        true => "is already cordoned",
+        false => "is cordoned: no new instances are placed on it, and existing instances keep running",
+    };
+    let value = json!({ "node": node.name, "cordoned": true, "no_change": no_change });
+    console.print_result(&value, &format!("{} {state}.", escape(&node.name)))
 }
 
-async fn cordon(console: &mut Console, node: &Node, action: CordonAction) -> Result<Code, Failure> {
-    let id = node.id;
-    let call = |mut api: Api| async move {
-        match action {
-            CordonAction::Cordon => api.cordon_node(CordonNodeRequest { node: id }).await,
-            CordonAction::Uncordon => api.uncordon_node(UncordonNodeRequest { node: id }).await,
-        }
-    };
-    let response = console.client()?.call(call).await?;
-    if console.screen.is_json() {
-        let is_cordoned = matches!(action, CordonAction::Cordon);
-        let value = json!({ "node": node.name, "cordoned": is_cordoned, "no_change": response.no_change });
-        console.screen.print_json(&value)?;
-        return Ok(Code::Success);
-    }
-    let name = escape(&node.name);
-    console.screen.print(&match (action, response.no_change) {
-        (CordonAction::Cordon, false) => {
-            format!(
-                "{name} is cordoned: no new instances are placed on it, and existing instances keep running."
-            )
-        }
-        (CordonAction::Cordon, true) => format!("{name} is already cordoned."),
-        (CordonAction::Uncordon, false) => {
-            format!("{name} accepts new instances again.")
-        }
-        (CordonAction::Uncordon, true) => format!("{name} is not cordoned."),
-    })?;
-    Ok(Code::Success)
+async fn uncordon(console: &mut Console, node: &Node) -> Result<Code, Failure> {
+    let request = UncordonNodeRequest { node: node.id };
+    let no_change = console.client()?.send(&request, Api::uncordon_node).await?.no_change;
+    let state = if no_change { "is not cordoned" } else { "accepts new instances again" };
+    let value = json!({ "node": node.name, "cordoned": false, "no_change": no_change });
+    console.print_result(&value, &format!("{} {state}.", escape(&node.name)))
 }
 
 fn find_node<'a>(nodes: &'a [Node], name: &str) -> Result<&'a Node, Failure> {

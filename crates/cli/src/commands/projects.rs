@@ -77,27 +77,19 @@ async fn create(console: &mut Console, name: String, environment: Option<String>
             )
         }
     };
-    if console.screen.is_json() {
-        let mut result = json!({ "project": name, "no_change": no_change });
-        if let Some(environment) = environment {
-            result["environment"] = json!(environment);
-        }
-        console.screen.print_json(&result)?;
-    } else if no_change {
-        console.screen.print(&format!("{subject} already exists; nothing was changed."))?;
-    } else {
-        let text = format!("{subject} created. Deploy to it with  temps deploy -p {name}{flag}");
-        console.screen.print(&console.screen.complete_suggestions(&text))?;
+    let mut result = json!({ "project": name, "no_change": no_change });
+    if let Some(environment) = environment {
+        result["environment"] = json!(environment);
     }
-    Ok(Code::Success)
+    let text = match no_change {
+        true => format!("{subject} already exists; nothing was changed."),
+        false => format!("{subject} created. Deploy to it with  temps deploy -p {name}{flag}"),
+    };
+    console.print_result(&result, &console.screen.complete_suggestions(&text))
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {
-    let names = console
-        .client()?
-        .call(|mut api| async move { api.list_projects(ListProjectsRequest {}).await })
-        .await?
-        .names;
+    let names = console.client()?.send(&ListProjectsRequest {}, Api::list_projects).await?.names;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "projects": names }))?;
     } else if names.is_empty() {

@@ -25,6 +25,11 @@ impl Console {
         Ok(checked("environment", self.settings.environment(target.environment.as_deref()))?.value)
     }
 
+    /// Returns the project and the environment.
+    pub(super) fn target(&self, target: &Target) -> Result<(String, String), Failure> {
+        Ok((self.project(target)?, self.environment(target)?))
+    }
+
     pub(super) fn selected_project(&self, flag: Option<&str>) -> Result<Selection, Failure> {
         let in_file = file::project_name(&Directory::local(&self.cwd));
         let project = self.settings.project(flag, in_file.map(|name| (name, self.cwd.join(file::NAME))));
@@ -39,7 +44,7 @@ impl Console {
 
     /// Returns the project and environment of a command whose output does not name them, such as a table.
     pub(super) fn announce(&mut self, target: &Target) -> Result<(String, String), Failure> {
-        let (project, environment) = (self.project(target)?, self.environment(target)?);
+        let (project, environment) = self.target(target)?;
         self.note_selection(target, (&project, &environment))?;
         Ok((project, environment))
     }

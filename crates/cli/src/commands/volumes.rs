@@ -104,78 +104,55 @@ pub(super) async fn run(console: &mut Console, command: VolumesCommand) -> Resul
         VolumesCommand::List(filter) => {
             let (project, environment) = console.filter(&filter)?;
             let ListVolumesResponse { environments: sets, kept } =
-                fetch_with_kept(&client, &project, &environment).await?;
-            if console.screen.is_json() {
-                let sets: Vec<_> = sets.iter().map(view::set_json).collect();
-                let kept: Vec<_> = kept.iter().map(kept::to_json).collect();
-                console.screen.print_json(&json!({ "environments": sets, "kept": kept }))?;
-            } else {
-                let kept = kept::section(&kept, &console.screen.options.zone);
-                console.screen.print(&(view::volumes_table(&sets) + &kept))?;
-            }
+                fetch(&client, &project, &environment).await?;
+            let text = view::volumes_table(&sets) + &kept::section(&kept, &console.screen.options.zone);
+            let sets: Vec<_> = sets.iter().map(view::set_json).collect();
+            let kept: Vec<_> = kept.iter().map(kept::to_json).collect();
+            console.print_result(&json!({ "environments": sets, "kept": kept }), &text)
         }
         VolumesCommand::Show(target) => {
             let set = fetch_target(console, &target).await?;
-            if console.screen.is_json() {
-                console.screen.print_json(&view::set_json(&set))?;
-            } else {
-                let description = view::describe_set(&set, &console.screen.options.zone);
-                console.screen.print(&description)?;
-            }
+            console
+                .print_result(&view::set_json(&set), &view::describe_set(&set, &console.screen.options.zone))
         }
         VolumesCommand::Backup(args) => {
             let set = task::fetch_when_idle(console, &args.target).await?;
             let started = client.send(&request_for(&set), Api::back_up_volumes).await?;
-            return task::follow(console, &set, started.task, args.detach).await;
+            task::follow(console, &set, started.task, args.detach).await
         }
         VolumesCommand::Restore { backup, to, task, consent } => {
-            return restore(console, backup, to, &task, consent).await;
+            restore(console, backup, to, &task, consent).await
         }
         VolumesCommand::Move { to, task, consent } => {
             let set = task::fetch_when_idle(console, &task.target).await?;
-            let question = format!(
-                "Move {} off {}? While it moves, {}.",
-                view::subject(&set),
-                escape(&set.node),
-                set.move_pause
-            );
-            let mode = console.settings.confirm_mode(consent);
-            console.screen.confirm(&question, mode)?;
+            let question =
+                format!("Move {} off {}? While it moves, {}.", view::subject(&set), set.node, set.move_pause);
+            console.confirm(&question, consent)?;
             let VolumesRequest { project, environment } = request_for(&set);
             let request = MoveVolumesRequest { project, environment, node: to.unwrap_or_default() };
             let started = client.send(&request, Api::move_volumes).await?;
-            return task::follow(console, &set, started.task, task.detach).await;
+            task::follow(console, &set, started.task, task.detach).await
         }
-        VolumesCommand::Adopt(args) => return adopt::run(console, args).await,
+        VolumesCommand::Adopt(args) => adopt::run(console, args).await,
         VolumesCommand::Cancel(target) => {
             let set = fetch_target(console, &target).await?;
             let no_change = client.send(&request_for(&set), Api::cancel_volume_task).await?.no_change;
-            if console.screen.is_json() {
-                console.screen.print_json(&json!({ "project": set.project, "environment": set.environment, "no_change": no_change }))?;
-            } else {
-                console.screen.print(if no_change {
-                    "No backup, restore or move is running."
-                } else {
-                    "Cancelled."
-                })?;
-            }
+            let value =
+                json!({ "project": set.project, "environment": set.environment, "no_change": no_change });
+            let text = if no_change { "No backup, restore or move is running." } else { "Cancelled." };
+            console.print_result(&value, text)
         }
-        VolumesCommand::Rm { volumes, owner, consent } => remove(console, &volumes, &owner, consent).await?,
-        VolumesCommand::Key { id } => key::show(console, id).await?,
-        VolumesCommand::RotateKey(args) => return key::rotate(console, args).await,
+        VolumesCommand::Rm { volumes, owner, consent } => remove(console, &volumes, &owner, consent).await,
+        VolumesCommand::Key { id } => key::show(console, id).await,
+        VolumesCommand::RotateKey(args) => key::rotate(console, args).await,
     }
-    Ok(Code::Success)
 }
 
 /// Says how long a drain pauses the applications that have volumes on `node`.
 pub(super) async fn announce_moves(console: &mut Console, node: &str) {
     let Ok(client) = console.client() else { return };
-    for set in fetch(&client, "", "")
-        .await
-        .unwrap_or_default()
-        .iter()
-        .filter(|set| set.node == node && !set.move_pause.is_empty())
-    {
+    let sets = fetch(&client, "", "").await.unwrap_or_default().environments;
+    for set in sets.iter().filter(|set| set.node == node && !set.move_pause.is_empty()) {
         let size = text::bytes(set.volumes.iter().filter(|v| !v.replaced).filter_map(|v| v.bytes).sum());
         console.screen.note(&format!(
             "{} moves with its volumes ({size}): {}.",
@@ -205,8 +182,7 @@ async fn restore(
         view::subject(&set),
         wording::RESTORE_LOSS
     );
-    let mode = console.settings.confirm_mode(consent);
-    console.screen.confirm(&question, mode)?;
+    console.confirm(&question, consent)?;
     let VolumesRequest { project, environment } = request_for(&set);
     let request = RestoreVolumesRequest {
         project,
@@ -223,9 +199,9 @@ async fn remove(
     ids: &[u64],
     owner: &Owner,
     consent: ConfirmArgs,
-) -> Result<(), Failure> {
+) -> Result<Code, Failure> {
     let client = console.client()?;
-    let ListVolumesResponse { environments: sets, kept } = fetch_with_kept(&client, "", "").await?;
+    let ListVolumesResponse { environments: sets, kept } = fetch(&client, "", "").await?;
     let mut requests = Vec::new();
     let mut descriptions = Vec::new();
     for id in ids.iter().collect::<BTreeSet<_>>() {
@@ -250,8 +226,7 @@ async fn remove(
         requests.push(RemoveVolumeRequest { project: set.project.clone(), volume: *id });
         descriptions.push(escape(&wording::describe(set, volume)));
     }
-    let mode = console.settings.confirm_mode(consent);
-    console.screen.confirm(&format!("Permanently delete {}?", descriptions.join(", ")), mode)?;
+    console.confirm(&format!("Permanently delete {}?", descriptions.join(", ")), consent)?;
     for (request, description) in requests.iter().zip(descriptions) {
         client.send(request, Api::remove_volume).await?;
         if !console.screen.is_json() {
@@ -263,35 +238,22 @@ async fn remove(
             &json!({ "removed": requests.iter().map(|r| format!("v{}", r.volume)).collect::<Vec<_>>() }),
         )?;
     }
-    Ok(())
+    Ok(Code::Success)
 }
 
 fn request_for(set: &EnvironmentVolumes) -> VolumesRequest {
     VolumesRequest { project: set.project.clone(), environment: set.environment.clone() }
 }
 
-async fn fetch(
-    client: &Client,
-    project: &str,
-    environment: &str,
-) -> Result<Vec<EnvironmentVolumes>, Failure> {
-    Ok(fetch_with_kept(client, project, environment).await?.environments)
-}
-
-async fn fetch_with_kept(
-    client: &Client,
-    project: &str,
-    environment: &str,
-) -> Result<ListVolumesResponse, Failure> {
+async fn fetch(client: &Client, project: &str, environment: &str) -> Result<ListVolumesResponse, Failure> {
     let request = ListVolumesRequest { project: project.to_owned(), environment: environment.to_owned() };
     Ok(client.send(&request, Api::list_volumes).await?)
 }
 
 async fn fetch_target(console: &mut Console, target: &Target) -> Result<EnvironmentVolumes, Failure> {
-    let project = console.project(target)?;
-    let environment = console.environment(target)?;
-    let set = fetch(&console.client()?, &project, &environment).await?.into_iter().find(|set| !set.removed);
-    set.ok_or_else(|| {
+    let (project, environment) = console.target(target)?;
+    let sets = fetch(&console.client()?, &project, &environment).await?.environments;
+    sets.into_iter().find(|set| !set.removed).ok_or_else(|| {
         Failure::other(escape(&format!("{project} ({environment}) has no volumes")))
             .help("see  temps volumes list")
     })

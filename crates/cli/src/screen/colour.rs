@@ -1,9 +1,12 @@
 //! Decides whether the output has colours.
 
+use serde::{Deserialize, Serialize};
+
 use super::ColourMode;
 
 /// When to colour the output.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
 pub enum ColourChoice {
     /// Use colours on a terminal, unless NO_COLOR is set or TERM is dumb.
     #[default]

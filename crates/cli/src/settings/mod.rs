@@ -114,7 +114,7 @@ impl Settings {
     pub(crate) fn color(&self) -> Setting<ColourChoice> {
         match (self.globals.color, self.user_file.color) {
             (Some(choice), _) => Setting::new(choice, Origin::Flag("--color")),
-            (None, Some(choice)) => Setting::new(choice.into(), Origin::File(self.paths.config.clone())),
+            (None, Some(choice)) => Setting::new(choice, Origin::File(self.paths.config.clone())),
             (None, None) => Setting::new(ColourChoice::Auto, Origin::Default),
         }
     }

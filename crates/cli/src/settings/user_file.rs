@@ -8,8 +8,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use temps_identity::files::AtomicWrite;
 
-use crate::exit::{Code, Failure};
-use crate::screen::{ColourChoice, escape};
+use crate::exit::Failure;
+use crate::output_file::{directory_of, write_error};
+use crate::screen::ColourChoice;
 use temps_project::invisible::describe_toml_error;
 use temps_project::text_file;
 
@@ -24,7 +25,7 @@ pub(crate) struct UserConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) environment: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) color: Option<ColourSetting>,
+    pub(crate) color: Option<ColourChoice>,
     /// Clusters by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) contexts: BTreeMap<String, Context>,
@@ -38,25 +39,6 @@ pub(crate) struct Context {
     pub(crate) endpoints: Vec<String>,
 }
 
-/// The serialized form of [`ColourChoice`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum ColourSetting {
-    Auto,
-    Always,
-    Never,
-}
-
-impl From<ColourSetting> for ColourChoice {
-    fn from(setting: ColourSetting) -> Self {
-        match setting {
-            ColourSetting::Auto => ColourChoice::Auto,
-            ColourSetting::Always => ColourChoice::Always,
-            ColourSetting::Never => ColourChoice::Never,
-        }
-    }
-}
-
 impl UserConfig {
     /// Loads the file, or returns the defaults if it does not exist.
     pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
@@ -66,10 +48,7 @@ impl UserConfig {
             Err(e) => return Err(Failure::other(format!("cannot read {}: {e}", path.display()))),
         };
         toml::from_str(&text).map_err(|e| {
-            Failure::new(
-                Code::Usage,
-                format!("{} is invalid: {}", path.display(), describe_toml_error(&text, &e)),
-            )
+            Failure::usage(format!("{} is invalid: {}", path.display(), describe_toml_error(&text, &e)))
         })
     }
 
@@ -85,14 +64,6 @@ pub(crate) fn write_private_file(path: &Path, text: &str) -> Result<(), Failure>
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.recursive(true).create(parent_dir(path)).map_err(|error| write_error(path, &error))?;
+    builder.recursive(true).create(directory_of(path)).map_err(|error| write_error(path, &error))?;
     AtomicWrite::default().write(path, text.as_bytes()).map_err(|error| write_error(path, &error))
-}
-
-fn parent_dir(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-fn write_error(path: &Path, error: &io::Error) -> Failure {
-    Failure::other(format!("cannot write {}: {error}", escape(&path.display().to_string())))
 }

@@ -1,13 +1,10 @@
 //! `temps audit`: lists and verifies the audit log.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
-use temps_core::{audit, model};
+use temps_core::{access, audit, model};
 use temps_wire::client::{Api, Client};
-use temps_wire::proto::{AuditEntry, ListAuditRequest, ListAuditResponse};
+use temps_wire::proto::{AuditEntry, ListAuditRequest};
 
-use super::grant::parse_days;
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
@@ -36,8 +33,8 @@ pub struct AuditArgs {
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
     /// How far back to search, such as 12h or 7d
-    #[arg(long, value_name = "DURATION", value_parser = parse_days)]
-    since: Option<Duration>,
+    #[arg(long, value_name = "DURATION", value_parser = access::parse_duration)]
+    since: Option<u64>,
     /// Number of most recent entries to show
     #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,
@@ -50,23 +47,17 @@ pub(in crate::commands) async fn run(console: &mut Console, args: AuditArgs) -> 
     if args.verify {
         return verify_hash_chain(console).await;
     }
-    let max_age_ms =
-        args.since.map_or(Ok(0), |age| u64::try_from(age.as_millis())).map_err(Failure::usage)?;
     let request = ListAuditRequest {
         project: console.project_filter(&args.filter)?,
         by: args.by.unwrap_or_default(),
-        since_ms: args.since.map_or(0, |_| timeline::now_ms().saturating_sub(max_age_ms)),
+        since_ms: args.since.map_or(0, |age_ms| timeline::now_ms().saturating_sub(age_ms)),
         limit: args.limit,
         after: None,
         before: None,
         older: false,
     };
-    let entries = fetch_page(&console.client()?, request).await?.entries;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "entries": entries.iter().map(to_json).collect::<Vec<_>>() }))?;
-        return Ok(Code::Success);
-    }
-    if entries.is_empty() {
+    let entries = console.client()?.send(&request, Api::list_audit).await?.entries;
+    if entries.is_empty() && !console.screen.is_json() {
         console.screen.note("no entries");
         return Ok(Code::Success);
     }
@@ -88,12 +79,8 @@ pub(in crate::commands) async fn run(console: &mut Console, args: AuditArgs) -> 
             outcome,
         ]);
     }
-    console.screen.print(&table.render())?;
-    Ok(Code::Success)
-}
-
-async fn fetch_page(client: &Client, request: ListAuditRequest) -> Result<ListAuditResponse, Failure> {
-    Ok(client.send(&request, Api::list_audit).await?)
+    console
+        .print_result(&json!({ "entries": Value::from_iter(entries.iter().map(to_json)) }), &table.render())
 }
 
 /// Verifies the audit log's hash chain on the client, so that the responding node does not have to be
@@ -107,7 +94,7 @@ async fn verify_hash_chain(console: &mut Console) -> Result<Code, Failure> {
     loop {
         let request =
             ListAuditRequest { limit: PAGE_SIZE, after: Some(last_index), ..ListAuditRequest::default() };
-        let page = fetch_page(&client, request).await?;
+        let page = client.send(&request, Api::list_audit).await?;
         let previous_hash = last_hash.take().unwrap_or_else(|| page.before.clone());
         if first_entry_ms.is_none() {
             pruned_count = page.forgotten;
@@ -176,7 +163,7 @@ async fn verify_older_entries(client: &Client) -> Result<(usize, Option<u64>), F
             older: true,
             ..ListAuditRequest::default()
         };
-        let page = fetch_page(client, request).await?;
+        let page = client.send(&request, Api::list_audit).await?;
         let mut expected = page.older_indexes.into_iter().filter(move |index| *index > after);
         for entry in &page.entries {
             if expected.next() != Some(entry.index)

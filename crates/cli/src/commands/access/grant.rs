@@ -1,13 +1,13 @@
 //! Parses and formats the roles granted to tokens and users.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::access;
 use temps_wire::proto;
 use temps_wire::wording::responses;
 
+use crate::commands::value_name;
 use crate::exit::Failure;
 use crate::screen::{Screen, escape};
 use temps_project::names;
@@ -20,16 +20,6 @@ pub(super) enum Role {
     Deployer,
     /// Full access
     Admin,
-}
-
-impl Role {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Deployer => "deployer",
-            Self::Admin => "admin",
-        }
-    }
 }
 
 /// Flags that grant a role for the whole cluster or for specific projects.
@@ -51,8 +41,7 @@ impl GrantArgs {
                 .help("pass --role viewer, --role deployer or --role admin; for a role in one project, pass --project NAME=ROLE")
         };
         if self.projects.is_empty() {
-            let grant =
-                self.role.map(|role| proto::Grant { role: role.as_str().to_owned(), ..Default::default() });
+            let grant = self.role.map(|role| proto::Grant { role: value_name(role), ..Default::default() });
             return Ok(grant);
         }
         let mut projects = BTreeMap::new();
@@ -69,7 +58,7 @@ impl GrantArgs {
                 None => (arg.as_str(), self.role.ok_or_else(no_role_error)?),
             };
             names::check("project", name).map_err(Failure::usage)?;
-            if projects.insert(name.to_owned(), role.as_str().to_owned()).is_some() {
+            if projects.insert(name.to_owned(), value_name(role)).is_some() {
                 return Err(Failure::usage(format!("the project {name:?} is specified twice")));
             }
         }
@@ -83,7 +72,7 @@ impl GrantArgs {
         if let Some(role) = self.role.filter(|_| all_have_roles) {
             screen.warn(&format!(
                 "--role {} has no effect, because each --project has its own role; there is no access to other projects",
-                role.as_str()
+                value_name(role)
             ));
         }
     }
@@ -110,16 +99,6 @@ pub(super) fn describe(grant: Option<&proto::Grant>) -> String {
 pub(super) fn to_json(grant: Option<&proto::Grant>) -> (Value, Value) {
     let grant = grant.cloned().unwrap_or_default();
     (crate::json::text_or_null(&grant.role), json!(grant.projects))
-}
-
-/// Parses a duration that may be given in days, such as `90d`.
-pub(super) fn parse_days(text: &str) -> Result<Duration, String> {
-    access::parse_duration(text).map(Duration::from_millis)
-}
-
-/// Formats the time until expiry: `89d`, `2h` or `expired`.
-pub(super) fn format_time_left(millis: u64) -> String {
-    access::format_time_left(millis)
 }
 
 #[cfg(test)]

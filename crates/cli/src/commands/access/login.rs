@@ -1,11 +1,12 @@
 //! `temps login`, `logout` and `whoami`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_json::json;
 use temps_deploy::versions;
 use temps_identity::token::ApiToken;
 use temps_project::text_file;
+use temps_wire::client::Api;
 use temps_wire::proto::{Node, WhoAmIRequest, WhoAmIResponse};
 
 use super::grant;
@@ -51,7 +52,7 @@ pub(in crate::commands) async fn login(console: &mut Console, args: LoginArgs) -
     let token = read_token(console, &args)?;
     let client = connection::connect(args.endpoints.clone(), &token, &console.settings);
     // Store the token only after a node has accepted it.
-    let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
+    let identity = client.send(&WhoAmIRequest {}, Api::who_am_i).await?;
     let context_name =
         console.settings.globals.context.clone().or_else(|| console.settings.env_vars.get("TEMPS_CONTEXT"));
     let context_name = context_name.unwrap_or_else(|| DEFAULT_CONTEXT.to_owned());
@@ -106,15 +107,11 @@ fn read_token(console: &mut Console, args: &LoginArgs) -> Result<ApiToken, Failu
         return connection::parse_token(&token.0, &Origin::Flag("the command line"));
     }
     let (bytes, origin) = match &args.token_file {
-        Some(path) => (read_file(&console.cwd.join(path))?, Origin::File(path.clone())),
+        Some(path) => (console.read_file(path)?, Origin::File(path.clone())),
         None => (console.screen.read_input()?, Origin::Flag("stdin")),
     };
     let text = text_file::decode_value(bytes).map_err(|_| Failure::usage("the token is not valid text"))?;
     connection::parse_token(&text, &origin)
-}
-
-fn read_file(path: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))
 }
 
 pub(in crate::commands) fn logout(console: &mut Console, args: LogoutArgs) -> Result<Code, Failure> {
@@ -135,23 +132,20 @@ pub(in crate::commands) fn logout(console: &mut Console, args: LogoutArgs) -> Re
         user_config.store(&paths.config)?;
         console.settings.node_cache.store(&context_name, Vec::new(), &paths.nodes);
     }
-    if console.screen.is_json() {
-        console.screen.print_json(
-            &json!({ "context": context_name, "logged_out": had_token, "forgotten": context_removed }),
-        )?;
-    } else if had_token {
-        console.screen.print(&format!(
+    let value = json!({ "context": context_name, "logged_out": had_token, "forgotten": context_removed });
+    let text = if had_token {
+        format!(
             "Logged out of {context_name}. The token itself stays valid; revoke it with `temps tokens revoke`."
-        ))?;
+        )
     } else {
-        console.screen.print(&format!("Not logged in to {context_name}; nothing was changed."))?;
-    }
-    Ok(Code::Success)
+        format!("Not logged in to {context_name}; nothing was changed.")
+    };
+    console.print_result(&value, &text)
 }
 
 pub(in crate::commands) async fn whoami(console: &mut Console) -> Result<Code, Failure> {
     let client = console.client()?;
-    let identity = client.call(|mut api| async move { api.who_am_i(WhoAmIRequest {}).await }).await?;
+    let identity = client.send(&WhoAmIRequest {}, Api::who_am_i).await?;
     let is_saved = matches!(console.settings.endpoints().origin, Origin::File(_));
     let context = is_saved.then(|| console.settings.context().value);
     note_version_difference(console, &known_nodes::try_fetch_nodes(&client).await);
@@ -169,17 +163,12 @@ fn print_identity(
     identity: &WhoAmIResponse,
     context: Option<&str>,
 ) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({
-            "name": identity.name, "kind": text_or_null(&identity.kind), "role": text_or_null(&identity.role), "projects": identity.projects,
-            "node": identity.node, "context": context,
-        }))?;
-    } else {
-        let (name, node) = (escape(&identity.name), escape(&identity.node));
-        let roles = grant::describe_roles(&identity.role, &identity.projects);
-        let cluster =
-            context.map_or_else(|| console.settings.cluster_name(), |name| format!("context {name}"));
-        console.screen.print(&format!("{name} ({roles}) at node {node}, {cluster}"))?;
-    }
-    Ok(Code::Success)
+    let value = json!({
+        "name": identity.name, "kind": text_or_null(&identity.kind), "role": text_or_null(&identity.role), "projects": identity.projects,
+        "node": identity.node, "context": context,
+    });
+    let (name, node) = (escape(&identity.name), escape(&identity.node));
+    let roles = grant::describe_roles(&identity.role, &identity.projects);
+    let cluster = context.map_or_else(|| console.settings.cluster_name(), |name| format!("context {name}"));
+    console.print_result(&value, &format!("{name} ({roles}) at node {node}, {cluster}"))
 }

@@ -1,9 +1,7 @@
 //! `temps people`: manages users who sign in with a password.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
-use temps_core::access::AccountStatus;
+use temps_core::access::{AccountStatus, format_time_left, parse_duration};
 use temps_deploy::versions;
 use temps_wire::client::Api;
 use temps_wire::proto::{
@@ -12,7 +10,7 @@ use temps_wire::proto::{
 };
 use temps_wire::wording::responses;
 
-use super::grant::{self, GrantArgs, format_time_left, parse_days};
+use super::grant::{self, GrantArgs};
 use super::tokens;
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
@@ -31,8 +29,8 @@ pub enum PeopleCommand {
         #[command(flatten)]
         grant: GrantArgs,
         /// How long the code is valid
-        #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_days)]
-        ttl: Duration,
+        #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_duration)]
+        ttl: u64,
     },
     /// List users
     #[command(visible_alias = "ls")]
@@ -68,8 +66,8 @@ pub enum PeopleCommand {
         #[arg(long)]
         reset_password: bool,
         /// How long the code is valid
-        #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_days)]
-        ttl: Duration,
+        #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_duration)]
+        ttl: u64,
     },
     /// Require an authenticator app for signing in to the dashboard
     #[command(
@@ -111,7 +109,7 @@ pub(in crate::commands) async fn run(console: &mut Console, command: PeopleComma
                 grant: grant.to_optional_grant()?,
                 disabled: (disable || enable).then_some(disable),
                 reset: reset_password,
-                ttl_ms: ttl_millis(ttl)?,
+                ttl_ms: check_ttl(ttl)?,
                 all_projects,
                 remove_projects: remove_project,
             };
@@ -122,18 +120,17 @@ pub(in crate::commands) async fn run(console: &mut Console, command: PeopleComma
     }
 }
 
-fn ttl_millis(ttl: Duration) -> Result<u64, Failure> {
-    match u64::try_from(ttl.as_millis()) {
-        Ok(0) => Err(Failure::usage("--ttl must be greater than 0").help("for example: --ttl 24h")),
-        Ok(millis) => Ok(millis),
-        Err(error) => Err(Failure::usage(error)),
+fn check_ttl(ttl_ms: u64) -> Result<u64, Failure> {
+    match ttl_ms {
+        0 => Err(Failure::usage("--ttl must be greater than 0").help("for example: --ttl 24h")),
+        _ => Ok(ttl_ms),
     }
 }
 
-async fn add(console: &mut Console, name: String, grant: &GrantArgs, ttl: Duration) -> Result<Code, Failure> {
+async fn add(console: &mut Console, name: String, grant: &GrantArgs, ttl: u64) -> Result<Code, Failure> {
     grant.warn_about_unused_role(&mut console.screen);
     let grant = grant.to_grant()?;
-    let request = AddPersonRequest { name, grant: Some(grant.clone()), ttl_ms: ttl_millis(ttl)? };
+    let request = AddPersonRequest { name, grant: Some(grant.clone()), ttl_ms: check_ttl(ttl)? };
     let response = console.client()?.send(&request, Api::add_person).await?;
     if console.screen.is_json() {
         let (role, projects) = grant::to_json(Some(&grant));
@@ -163,15 +160,9 @@ fn show_code(console: &mut Console, code: &PersonCode, purpose: &str) -> Result<
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {
-    let call = |mut api: Api| async move { api.list_people(ListPeopleRequest {}).await };
-    let response = console.client()?.call(call).await?;
+    let response = console.client()?.send(&ListPeopleRequest {}, Api::list_people).await?;
     let (users, is_required) = (response.people, response.second_factor_required);
-    if console.screen.is_json() {
-        let people: Vec<_> = users.iter().map(to_json).collect();
-        console.screen.print_json(&json!({ "people": people, "second_factor_required": is_required }))?;
-        return Ok(Code::Success);
-    }
-    if users.is_empty() {
+    if users.is_empty() && !console.screen.is_json() {
         console
             .screen
             .note("no users yet; add one with `temps people add`, or see `temps cluster setup-code`");
@@ -193,8 +184,8 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
             .to_owned(),
         ]);
     }
-    console.screen.print(&table.render())?;
-    Ok(Code::Success)
+    let people: Vec<_> = users.iter().map(to_json).collect();
+    console.print_result(&json!({ "people": people, "second_factor_required": is_required }), &table.render())
 }
 
 /// Describes the account's status, with a hint if the user needs a new code to sign in.
@@ -301,13 +292,9 @@ async fn remove(console: &mut Console, name: String) -> Result<Code, Failure> {
 }
 
 /// Implements `temps cluster setup-code`.
-pub(in crate::commands) async fn create_setup_code(
-    console: &mut Console,
-    ttl: Duration,
-) -> Result<Code, Failure> {
-    let request = CreateSetupCodeRequest { ttl_ms: ttl_millis(ttl)? };
-    let response =
-        console.client()?.call(|mut api| async move { api.create_setup_code(request).await }).await?;
+pub(in crate::commands) async fn create_setup_code(console: &mut Console, ttl: u64) -> Result<Code, Failure> {
+    let request = CreateSetupCodeRequest { ttl_ms: check_ttl(ttl)? };
+    let response = console.client()?.send(&request, Api::create_setup_code).await?;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "code": response.code, "expires_in_ms": response.ttl_ms }))?;
     } else {

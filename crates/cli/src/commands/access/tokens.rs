@@ -1,13 +1,12 @@
 //! `temps tokens`: manages API tokens for programs and CLI users.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
+use temps_core::access::{format_time_left, parse_duration};
 use temps_wire::client::Api;
 use temps_wire::proto::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest, Token};
 use temps_wire::wording::responses;
 
-use super::grant::{self, GrantArgs, format_time_left, parse_days};
+use super::grant::{self, GrantArgs};
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::{text_or_null, time};
@@ -28,8 +27,8 @@ pub enum TokensCommand {
         #[command(flatten)]
         grant: GrantArgs,
         /// Token lifetime, such as 90d or 12h; by default the token never expires
-        #[arg(long, value_name = "DURATION", value_parser = parse_days)]
-        expires: Option<Duration>,
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        expires: Option<u64>,
     },
     /// List tokens, without their secrets
     #[command(visible_alias = "ls")]
@@ -63,28 +62,27 @@ async fn create(
     console: &mut Console,
     name: String,
     grant: &GrantArgs,
-    expires: Option<Duration>,
+    expires: Option<u64>,
 ) -> Result<Code, Failure> {
     if name.is_empty() || name.len() > 64 || name.chars().any(char::is_control) {
         return Err(Failure::usage(
             "a token name must be 1 to 64 characters long and contain no control characters",
         ));
     }
-    if expires.is_some_and(|ttl| ttl.is_zero()) {
+    if expires == Some(0) {
         return Err(Failure::usage("--expires must be greater than 0")
             .help("use a duration such as --expires 90d, or omit the flag"));
     }
     grant.warn_about_unused_role(&mut console.screen);
     let grant = grant.to_grant()?;
-    let ttl_ms = expires.map_or(Ok(0), |time| u64::try_from(time.as_millis())).map_err(Failure::usage)?;
+    let ttl_ms = expires.unwrap_or(0);
     let (role, projects) = (grant.role.clone(), grant.projects.clone());
     let request = CreateTokenRequest { name, role, projects, ttl_ms };
     let token = console.client()?.send(&request, Api::create_token).await?.token;
     if console.screen.is_json() {
         let (role, projects) = grant::to_json(Some(&grant));
-        let expires_in_ms = Some(ttl_ms).filter(|ttl| *ttl > 0);
         let value = json!({
-            "name": request.name, "role": role, "projects": projects, "expires_in_ms": expires_in_ms, "token": token,
+            "name": request.name, "role": role, "projects": projects, "expires_in_ms": expires, "token": token,
         });
         console.screen.print_json(&value)?;
     } else {
@@ -101,12 +99,7 @@ async fn create(
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {
-    let call = |mut api: Api| async move { api.list_tokens(ListTokensRequest {}).await };
-    let tokens = console.client()?.call(call).await?.tokens;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "tokens": tokens.iter().map(to_json).collect::<Vec<_>>() }))?;
-        return Ok(Code::Success);
-    }
+    let tokens = console.client()?.send(&ListTokensRequest {}, Api::list_tokens).await?.tokens;
     let mut table = Table::new(["NAME", "ID", "ROLE", "CREATED", "EXPIRES", "CREATOR"]);
     for token in &tokens {
         table.add_row([
@@ -121,8 +114,7 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
             escape(responses::token_creator(token)),
         ]);
     }
-    console.screen.print(&table.render())?;
-    Ok(Code::Success)
+    console.print_result(&json!({ "tokens": Value::from_iter(tokens.iter().map(to_json)) }), &table.render())
 }
 
 pub(super) fn to_json(token: &Token) -> Value {
@@ -141,10 +133,6 @@ pub(super) fn to_json(token: &Token) -> Value {
 async fn revoke(console: &mut Console, name: String) -> Result<Code, Failure> {
     let request = RevokeTokenRequest { token: name };
     console.client()?.send(&request, Api::revoke_token).await?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "token": request.token, "revoked": true }))?;
-    } else {
-        console.screen.print(&format!("The token {} was revoked.", escape(&request.token)))?;
-    }
-    Ok(Code::Success)
+    let text = format!("The token {} was revoked.", escape(&request.token));
+    console.print_result(&json!({ "token": request.token, "revoked": true }), &text)
 }

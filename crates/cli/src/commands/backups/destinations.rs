@@ -167,8 +167,7 @@ pub(super) async fn protect(console: &mut Console, name: String) -> Result<Code,
 }
 
 async fn fetch(console: &mut Console) -> Result<ListBackupPlacesResponse, Failure> {
-    let call = |mut api: Api| async move { api.list_backup_places(ListBackupPlacesRequest {}).await };
-    Ok(console.client()?.call(call).await?)
+    Ok(console.client()?.send(&ListBackupPlacesRequest {}, Api::list_backup_places).await?)
 }
 
 pub(super) async fn list(console: &mut Console) -> Result<Code, Failure> {
@@ -241,7 +240,6 @@ fn print_destinations(console: &mut Console, destinations: &[BackupPlace]) -> Re
 }
 
 fn to_json(dest: &BackupPlace) -> serde_json::Value {
-    let last_backup = dest.last.as_ref();
     json!({
         "name": dest.name,
         "to": dest.to,
@@ -251,7 +249,7 @@ fn to_json(dest: &BackupPlace) -> serde_json::Value {
         "is_default": dest.is_default,
         "is_write_only": dest.is_write_only,
         "is_unreadable": dest.is_unreadable,
-        "last": last_backup.map(|backup| json!({
+        "last": dest.last.as_ref().map(|backup| json!({
             "file": backup.file, "bytes": backup.bytes, "taken_at": time(Some(backup.taken_ms)),
         })),
         "package": dest.package.as_ref().map(|package| json!({

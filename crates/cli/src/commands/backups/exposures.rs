@@ -9,8 +9,7 @@ use crate::exit::Failure;
 use crate::json;
 use crate::screen::{Table, escape};
 
-/// Prints a table of the data that would be lost if machines failed. Prints nothing if `exposures` is empty,
-/// as it is when the node is too old to report them.
+/// Prints a table of the data that would be lost if machines failed. Prints nothing if `exposures` is empty.
 pub(super) fn print(console: &mut Console, exposures: &[Exposure]) -> Result<(), Failure> {
     if exposures.is_empty() {
         return Ok(());

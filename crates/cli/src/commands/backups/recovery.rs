@@ -8,6 +8,7 @@ use crate::commands::Console;
 use crate::exit::Failure;
 use crate::json;
 use crate::screen::{Table, escape};
+use crate::timeline::timestamp;
 
 pub(super) fn is_complete(report: &RecoveryReport) -> bool {
     report.items.iter().all(|item| item.state() == Some(RecoveryState::Done))
@@ -17,8 +18,7 @@ pub(super) fn print(console: &mut Console, report: &RecoveryReport) -> Result<()
     let mut table = Table::new([if report.is_rehearsal { "REHEARSAL" } else { "RECOVERY" }, "STATE", "LOST"]);
     let mut advice = Vec::new();
     for item in &report.items {
-        let time =
-            item.restored_to_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms.try_into().ok()?).ok());
+        let time = item.restored_to_ms.and_then(timestamp);
         let time = time.map(|time| time.to_zoned_datetime(console.screen.options.zone.clone()));
         let loss = time.map(|time| format!("changes after {}", time.strftime("%F %T %Z")));
         let is_blocked = item.state() == Some(RecoveryState::Blocked);

@@ -30,16 +30,14 @@ pub struct RecoveryKeyArgs {
 }
 
 pub(in crate::commands) async fn run(console: &mut Console, args: RecoveryKeyArgs) -> Result<Code, Failure> {
-    let confirm_mode = console.settings.confirm_mode(args.consent);
     let client = console.client()?;
-    let status =
-        client.call(|mut api| async move { api.cluster_status(ClusterStatusRequest {}).await }).await?;
+    let status = client.send(&ClusterStatusRequest {}, Api::cluster_status).await?;
     if let Some(existing_key) = &status.recovery_key {
         let question = format!(
             "The cluster already has a recovery key, created by {}. Use a new key for future backups?",
             escape(&existing_key.by)
         );
-        console.screen.confirm(&question, confirm_mode)?;
+        console.confirm(&question, args.consent)?;
     }
     let key = RecoverySecret::random();
     match &args.file {

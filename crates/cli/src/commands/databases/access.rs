@@ -1,14 +1,12 @@
 //! Links databases to applications, prints connection URLs, and rotates passwords.
 
 use temps_wire::client::Api;
-use temps_wire::proto::{
-    Database, DatabaseChanged, DatabaseLink, DatabaseUrl, DatabaseUrlRequest, RotateDatabaseRequest,
-};
+use temps_wire::proto::{Database, DatabaseChanged, DatabaseLink, RotateDatabaseRequest};
 use temps_wire::wording::databases as wording;
 
+use super::Console;
 use super::args::{LinkArgs, WaitArgs};
 use super::wait::{Goal, follow};
-use super::{Console, confirm};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
@@ -31,13 +29,6 @@ pub(super) fn describe_link(database: &Database, link: &DatabaseLink) -> String 
     escape(&wording::link_result(database, link, "`temps restart`"))
 }
 
-pub(super) async fn fetch_url(
-    console: &mut Console,
-    request: &DatabaseUrlRequest,
-) -> Result<DatabaseUrl, Failure> {
-    Ok(console.client()?.send(request, Api::show_database_url).await?)
-}
-
 pub(super) async fn rotate(
     console: &mut Console,
     request: RotateDatabaseRequest,
@@ -49,7 +40,7 @@ pub(super) async fn rotate(
     if request.now {
         question += &format!(" {}", wording::REVOCATION_RISK);
     }
-    confirm(console, &question, consent)?;
+    console.confirm(&question, consent)?;
     console.client()?.send(&request, Api::rotate_database).await?;
     // Wait even if the request changed nothing, because an earlier rotation may still be in progress.
     follow(console, name, DatabaseChanged::default(), Goal::Rotated, wait).await

@@ -6,17 +6,16 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use temps_wire::client::ClientError;
-use temps_wire::proto::{CommandInput, CommandOutput};
+use temps_wire::proto::CommandInput;
 use temps_wire::wording::databases as wording;
 use tokio::sync::{mpsc, oneshot};
-use tonic::Streaming;
 
 use super::connect::open;
 use super::dumps::{self, STANDARD_STREAM, receive};
-use super::{Console, confirm, fetch};
+use super::{Console, fetch};
 use crate::commands::projects::secrets::read_secret;
 use crate::exit::{Code, Failure};
-use crate::screen::{Screen, escape};
+use crate::screen::escape;
 use crate::settings::ConfirmArgs;
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -104,13 +103,6 @@ struct Options {
     verify_all: Option<bool>,
 }
 
-/// An import operation that runs remotely, on the primary's node. It does nothing until it receives its
-/// [`Options`].
-struct Operation {
-    output: Streaming<CommandOutput>,
-    input: mpsc::Sender<CommandInput>,
-}
-
 /// One line of an import operation's output. Only the last line has a `result`; the others report progress.
 #[derive(Deserialize)]
 struct Report {
@@ -136,7 +128,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
     } else if args.status {
         "import-status"
     } else {
-        confirm(console, &format!("Stop following, and delete what {database} has copied?"), args.consent)?;
+        console.confirm(&format!("Stop following, and delete what {database} has copied?"), args.consent)?;
         "import-abandon"
     };
     perform(console, database, name, &options, None).await
@@ -190,11 +182,12 @@ fn defines_table(line: &mut Vec<u8>, bytes: &[u8]) -> bool {
 
 pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result<Code, Failure> {
     let question = format!("The source of {} will refuse all writes from now on. Continue?", args.database);
-    confirm(console, &question, args.consent)?;
+    console.confirm(&question, args.consent)?;
     let options = Options { verify_all: Some(args.verify_all), ..Options::default() };
     perform(console, &args.database, "cutover", &options, None).await
 }
 
+/// Runs an import operation on the primary's node, and prints its reports.
 async fn perform(
     console: &mut Console,
     database: &str,
@@ -202,64 +195,42 @@ async fn perform(
     options: &Options,
     dump: Option<Box<dyn BufRead + Send>>,
 ) -> Result<Code, Failure> {
-    let operation = Operation::start(console, database, name).await?;
-    let report = operation.finish(&mut console.screen, options, dump).await?;
-    print_report(console, database, report)
-}
-
-fn print_report(console: &mut Console, database: &str, report: Report) -> Result<Code, Failure> {
-    let mut result = report.result.unwrap_or_default();
-    result.insert("database".to_owned(), database.into());
-    console.print_result(&result.into(), &report.text.lines().map(escape).collect::<Vec<_>>().join("\n"))
-}
-
-impl Operation {
-    /// Starts an import operation, and waits until it prints an empty line to signal that it is running.
-    async fn start(console: &mut Console, database: &str, name: &str) -> Result<Self, Failure> {
-        let (mut output, input) = open(&console.client()?, database, name).await?;
-        let greeting = output.message().await.map_err(ClientError::from)?.unwrap_or_default().text;
-        if greeting[..] != *b"\n" {
-            let reason = String::from_utf8_lossy(&greeting);
-            return Err(Failure::other(escape(&format!("the operation did not start: {}", reason.trim()))));
+    // The operation prints an empty line once it runs, and then does nothing until it receives its options.
+    let (mut output, input) = open(&console.client()?, database, name).await?;
+    let greeting = output.message().await.map_err(ClientError::from)?.unwrap_or_default().text;
+    if greeting[..] != *b"\n" {
+        let reason = String::from_utf8_lossy(&greeting);
+        return Err(Failure::other(escape(&format!("the operation did not start: {}", reason.trim()))));
+    }
+    let typed = format!("{}\n", json!(options)).into_bytes().into();
+    // Ignore a failed send, because the operation's output reports the cause.
+    let _ = input.send(CommandInput { typed, ..CommandInput::default() }).await;
+    // Keep the operation's input open until the result has arrived, because closing the input interrupts
+    // the operation. The upload thread does so by storing `input` in this channel when it is done.
+    let (keep_open, _input) = oneshot::channel();
+    std::thread::spawn(move || {
+        if dump.is_none_or(|dump| upload(dump, &input)) {
+            let _ = keep_open.send(input);
         }
-        Ok(Self { output, input })
-    }
-
-    async fn finish(
-        self,
-        screen: &mut Screen,
-        options: &Options,
-        dump: Option<Box<dyn BufRead + Send>>,
-    ) -> Result<Report, Failure> {
-        let Self { output, input } = self;
-        let typed = format!("{}\n", json!(options)).into_bytes().into();
-        // Ignore a failed send, because the operation's output reports the cause.
-        let _ = input.send(CommandInput { typed, ..CommandInput::default() }).await;
-        // Keep the operation's input open until the result has arrived, because closing the input interrupts
-        // the operation. The upload thread does so by storing `input` in this channel when it is done.
-        let (keep_open, _input) = oneshot::channel();
-        std::thread::spawn(move || {
-            if dump.is_none_or(|dump| upload(dump, &input)) {
-                let _ = keep_open.send(input);
+    });
+    let mut pending = Vec::new();
+    let mut last = None;
+    receive(&mut console.screen, output, |screen, bytes| {
+        pending.extend_from_slice(bytes);
+        while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
+            let Report { text, result } = serde_json::from_slice(pending.drain(..=end).as_slice())?;
+            match result {
+                Some(result) => last = Some((text, result)),
+                None => screen.note(&escape(&text)),
             }
-        });
-        let mut pending = Vec::new();
-        let mut last = None;
-        receive(screen, output, |screen, bytes| {
-            pending.extend_from_slice(bytes);
-            while let Some(end) = pending.iter().position(|byte| *byte == b'\n') {
-                let report: Report = serde_json::from_slice(pending.drain(..=end).as_slice())?;
-                if report.result.is_some() {
-                    last = Some(report);
-                } else {
-                    screen.note(&escape(&report.text));
-                }
-            }
-            Ok(())
-        })
-        .await?;
-        last.ok_or_else(|| Failure::other("the operation exited before its result was known"))
-    }
+        }
+        Ok(())
+    })
+    .await?;
+    let (text, mut result) =
+        last.ok_or_else(|| Failure::other("the operation exited before its result was known"))?;
+    result.insert("database".to_owned(), database.into());
+    console.print_result(&result.into(), &text.lines().map(escape).collect::<Vec<_>>().join("\n"))
 }
 
 /// Sends the dump in chunks, each preceded by a line with its length. An empty chunk marks the end. Returns

@@ -3,9 +3,7 @@
 use serde_json::json;
 use temps_core::model::EventType;
 use temps_wire::client::Api;
-use temps_wire::proto::{
-    CancelRequest, Deployment, GetDeploymentRequest, PauseRequest, PromoteRequest, ResumeRequest,
-};
+use temps_wire::proto::{CancelRequest, Deployment, PauseRequest, PromoteRequest, ResumeRequest};
 
 use crate::commands::{Console, parse_deployment_number};
 use crate::exit::{Code, Failure};
@@ -41,23 +39,17 @@ pub(super) async fn cancel(
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
     let (number, name) = (args.number, args.find(console).await?.0);
-    let confirm_mode = console.settings.confirm_mode(consent);
     let client = console.client()?;
-    console
-        .screen
-        .confirm(&format!("Cancel deployment {name} and roll back to the previous release?"), confirm_mode)?;
+    console.confirm(&format!("Cancel deployment {name} and roll back to the previous release?"), consent)?;
     let request = CancelRequest { deployment: number, seen: None };
     let response = client.send(&request, Api::cancel).await?;
-    if console.screen.is_json() {
-        let number = response.deployment;
-        console.screen.print_json(&json!({ "deployment": number, "cancelling": !response.no_change }))?;
-    } else if response.no_change {
-        console.screen.print(&format!("Deployment {name} is already being cancelled or has finished."))?;
-    } else {
-        console.screen.print(&format!("Deployment {name} is being cancelled."))?;
-        console.screen.note(&format!("Follow it with  temps deployments watch {number}"));
+    let value = json!({ "deployment": response.deployment, "cancelling": !response.no_change });
+    if response.no_change {
+        let text = format!("Deployment {name} is already being cancelled or has finished.");
+        return console.print_result(&value, &text);
     }
-    Ok(Code::Success)
+    let hint = format!("Follow it with  temps deployments watch {number}");
+    console.print_with_hint(&value, &format!("Deployment {name} is being cancelled."), &hint)
 }
 
 /// An operator action on a deployment in progress.
@@ -88,8 +80,7 @@ pub(super) async fn send(
         return Ok(Code::Success);
     }
     if let Action::Promote { .. } = action
-        && let Ok(detail) =
-            client.send(&GetDeploymentRequest { number: deployment }, Api::get_deployment).await
+        && let Ok(detail) = get_deployment(&client, deployment).await
         && detail.events.iter().any(|event| event.kind() == Some(EventType::ReleasePromoted))
     {
         console.screen.print(&format!(

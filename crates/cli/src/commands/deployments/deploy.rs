@@ -18,6 +18,7 @@ use temps_wire::client::new_idempotency_key;
 use super::{AcceptArgs, NoRollbackArgs, WaitArgs};
 use crate::commands::{Console, no_project_error};
 use crate::exit::{Code, Failure};
+use crate::output_file::directory_of;
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
 
@@ -150,8 +151,7 @@ fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Fail
     .map_err(Failure::usage)?;
     let environment = console.environment(&args.target)?;
     let path = file::config_path(&console.cwd.join(&positional_args.path));
-    let directory =
-        Directory::local(path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new(".")));
+    let directory = Directory::local(directory_of(&path));
     let (mut file, missing_file_path) =
         load_project_file(&directory, if args.preview { PREVIEW_ENVIRONMENT } else { &environment })?;
     let project_in_file = file.project.clone().map(|name| (name, path.clone()));

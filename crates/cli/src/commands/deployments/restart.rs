@@ -27,8 +27,7 @@ pub struct RestartArgs {
 }
 
 pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
-    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
-    let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
+    let (project, environment) = console.target(&args.target)?;
     let no_rollback = args.repeat.no_rollback.no_rollback;
     let client = console.client()?;
     let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
@@ -63,7 +62,7 @@ pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArg
     let review =
         Review::show(&mut console.screen, client.send(&request, Api::compare_restart).await, AcceptBy::Flag)?;
     // The answer also holds for code that a colleague deploys while the question is open.
-    console.screen.confirm(&question, confirm_mode)?;
+    console.confirm(&question, args.repeat.consent)?;
     let accepted = send(&client, &request, deployment).await?;
     review.finish(&mut console.screen, &accepted);
     report_or_wait(console, &accepted, (&request.project, &request.environment), args.repeat.waiting).await

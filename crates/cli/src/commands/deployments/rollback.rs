@@ -4,13 +4,15 @@ use temps_core::text;
 use temps_deploy::review::{AcceptBy, Review};
 use temps_deploy::screen::ConfirmMode;
 use temps_wire::client::{Api, Client, ClientError};
-use temps_wire::proto::{Deployment, GetDeploymentRequest, ListDeploymentsRequest, RollbackRequest};
+use temps_wire::proto::{Deployment, ListDeploymentsRequest, RollbackRequest};
 
 use super::super::{Console, parse_deployment_number};
 use super::{AcceptArgs, WaitArgs, report_or_wait};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Target};
+use crate::timeline::now_ms;
+use crate::watch::get_deployment;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct RollbackArgs {
@@ -88,7 +90,7 @@ pub(in crate::commands) async fn rollback(
     args: RollbackArgs,
 ) -> Result<Code, Failure> {
     let RollbackArgs { target, to, keep_secrets, restore_secrets, consent, waiting, accept } = args;
-    let (project, environment) = (console.project(&target)?, console.environment(&target)?);
+    let (project, environment) = console.target(&target)?;
     let confirm_mode = console.settings.confirm_mode(consent);
     let keep_secrets = (keep_secrets || restore_secrets).then_some(keep_secrets);
     let client = console.client()?;
@@ -118,7 +120,7 @@ pub(in crate::commands) async fn rollback(
     };
     let review = Review::show(&mut console.screen, comparison, AcceptBy::Flag)?;
     let detail = match target_number.or(review.comparison().and_then(|comparison| comparison.target)) {
-        Some(number) => client.send(&GetDeploymentRequest { number }, Api::get_deployment).await.ok(),
+        Some(number) => get_deployment(&client, number).await.ok(),
         None => None,
     };
     let description = match (target_number, detail.as_ref().and_then(|detail| detail.deployment.as_ref())) {
@@ -144,9 +146,7 @@ pub(in crate::commands) async fn rollback(
 }
 
 fn describe_release(deployment: &Deployment) -> String {
-    let now =
-        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default().as_secs();
-    let age_ms = now.saturating_sub(deployment.created_ms / 1_000) * 1_000;
+    let age_ms = (now_ms() / 1_000).saturating_sub(deployment.created_ms / 1_000) * 1_000;
     format!(
         "r{} (deployment #{}, created {} ago)",
         deployment.release,

@@ -1,6 +1,7 @@
 //! `temps deployments why`: explains why an instance was started and what happened to it.
 
 use temps_core::text::explain::DecisionKind;
+use temps_wire::client::Api;
 use temps_wire::proto::{ExplainInstanceRequest, InstanceStory};
 
 use crate::commands::Console;
@@ -9,9 +10,7 @@ use crate::screen::{Tone, escape};
 use crate::{json, timeline, waits};
 
 pub(super) async fn run(console: &mut Console, instance: u64) -> Result<Code, Failure> {
-    let request = ExplainInstanceRequest { instance };
-    let history =
-        console.client()?.call(|mut api| async move { api.explain_instance(request).await }).await?;
+    let history = console.client()?.send(&ExplainInstanceRequest { instance }, Api::explain_instance).await?;
     if console.screen.is_json() {
         console.screen.print_json(&json::instance_history(&history))?;
         return Ok(Code::Success);

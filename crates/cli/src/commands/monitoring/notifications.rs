@@ -54,16 +54,10 @@ pub(in crate::commands) async fn run(
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {
-    let request = ListNotificationsRequest {};
-    let response =
-        console.client()?.call(|mut api| async move { api.list_notifications(request).await }).await?;
-    if console.screen.is_json() {
-        let channels: Vec<_> = response.notifications.iter().map(show::to_json).collect();
-        console.screen.print_json(&json!({ "notifications": channels }))?;
-    } else {
-        console.screen.print(&show::render_table(&response.notifications))?;
-    }
-    Ok(Code::Success)
+    let channels =
+        console.client()?.send(&ListNotificationsRequest {}, Api::list_notifications).await?.notifications;
+    let values: Vec<_> = channels.iter().map(show::to_json).collect();
+    console.print_result(&json!({ "notifications": values }), &show::render_table(&channels))
 }
 
 async fn send_test_message(console: &mut Console, name: String) -> Result<Code, Failure> {
@@ -71,28 +65,15 @@ async fn send_test_message(console: &mut Console, name: String) -> Result<Code, 
     let TestNotificationResponse { delivered, failure } =
         console.client()?.send(&request, Api::test_notification).await?;
     let name = request.name;
-    if console.screen.is_json() {
-        let value = json!({ "name": name, "delivered": delivered, "failure": text_or_null(&failure) });
-        console.screen.print_json(&value)?;
-    } else if delivered {
-        console.screen.print(&format!("The test message to {} arrived.", escape(&name)))?;
-    } else {
-        console.screen.print(&format!(
-            "The test message to {} did not arrive: {}",
-            escape(&name),
-            escape(&failure)
-        ))?;
-    }
+    let value = json!({ "name": name, "delivered": delivered, "failure": text_or_null(&failure) });
+    let result = if delivered { "arrived.".to_owned() } else { format!("did not arrive: {failure}") };
+    console.print_result(&value, &escape(&format!("The test message to {name} {result}")))?;
     Ok(if delivered { Code::Success } else { Code::Other })
 }
 
 async fn remove(console: &mut Console, name: String) -> Result<Code, Failure> {
     let request = RemoveNotificationRequest { name };
     console.client()?.send(&request, Api::remove_notification).await?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "name": request.name, "removed": true }))?;
-    } else {
-        console.screen.print(&format!("The notification channel {} was removed.", escape(&request.name)))?;
-    }
-    Ok(Code::Success)
+    let text = format!("The notification channel {} was removed.", escape(&request.name));
+    console.print_result(&json!({ "name": request.name, "removed": true }), &text)
 }

@@ -9,8 +9,9 @@ use temps_wire::states::Standing;
 use temps_wire::wording::{commit, machine, responses};
 
 use crate::commands::Console;
+use crate::commands::deployments::render_instances;
 use crate::exit::{Code, Failure};
-use crate::screen::{Table, escape};
+use crate::screen::escape;
 use crate::settings::Filter;
 use crate::{json, summary, waits};
 
@@ -36,7 +37,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: StatusArgs) ->
         client = client.with_warning_handler(|_| {});
     }
     let response = client.send(&request, Api::status).await?;
-    let conditions = response.conditions.clone();
+    let conditions = &response.conditions;
     let mut problems: Vec<_> = conditions.iter().filter(|c| c.is_problem()).map(|c| c.text.clone()).collect();
     if response.environments.is_empty() && !request.environment.is_empty() {
         problems.push(format!("there is no environment {:?}", request.environment));
@@ -173,20 +174,7 @@ fn format_environment(e: &EnvironmentStatus) -> String {
     }
     lines.extend(waits::format_lines(&e.waiting));
     if !e.instances.is_empty() {
-        let mut table = Table::new(["INSTANCE", "PROCESS", "NODE", "RELEASE", "STATE", "LAST CHECK"]);
-        for i in &e.instances {
-            let last_check = responses::last_result(i).to_owned();
-            let release = format!("r{}", i.release);
-            table.add_row([
-                i.id.clone(),
-                i.process.clone(),
-                i.node.clone(),
-                release,
-                i.state.clone(),
-                last_check,
-            ]);
-        }
-        lines.extend(table.render().lines().map(|line| format!("  {line}")));
+        lines.extend(render_instances(&e.instances).lines().map(|line| format!("  {line}")));
     }
     lines.join("\n")
 }

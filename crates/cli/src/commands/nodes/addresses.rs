@@ -184,10 +184,7 @@ pub(super) async fn wait_until_settled(client: &Client, name: &str) -> Result<Pu
 }
 
 pub(super) async fn fetch_addresses(client: &Client) -> Result<Vec<PublicAddress>, Failure> {
-    Ok(client
-        .call(|mut api| async move { api.list_addresses(ListAddressesRequest {}).await })
-        .await?
-        .addresses)
+    Ok(client.send(&ListAddressesRequest {}, Api::list_addresses).await?.addresses)
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {
@@ -214,22 +211,12 @@ async fn list(console: &mut Console) -> Result<Code, Failure> {
 }
 
 async fn remove(console: &mut Console, address: String, consent: ConfirmArgs) -> Result<Code, Failure> {
-    let confirm_mode = console.settings.confirm_mode(consent);
-    console.screen.confirm(
-        &format!("Remove {address}? It will no longer fail over, and if it is a virtual IP, it will stop responding."),
-        confirm_mode,
-    )?;
-    let call = |mut api: Api| {
-        let request = RemoveAddressRequest { address: address.clone() };
-        async move { api.remove_address(request).await }
-    };
-    console.client()?.call(call).await?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "address": address, "removed": true }))?;
-    } else {
-        console.screen.print(&format!("Removed {address}."))?;
-    }
-    Ok(Code::Success)
+    let question = format!(
+        "Remove {address}? It will no longer fail over, and if it is a virtual IP, it will stop responding."
+    );
+    console.confirm(&question, consent)?;
+    console.client()?.send(&RemoveAddressRequest { address: address.clone() }, Api::remove_address).await?;
+    console.print_result(&json!({ "address": address, "removed": true }), &format!("Removed {address}."))
 }
 
 fn to_json(address: &PublicAddress) -> Value {

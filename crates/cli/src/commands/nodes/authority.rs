@@ -37,26 +37,19 @@ pub(super) async fn rotate(console: &mut Console, args: RotateCaArgs) -> Result<
                 escape(&old_tokens.join(", "))
             ));
         }
-        let confirm_mode = console.settings.confirm_mode(consent);
-        console.screen.confirm("Stop trusting the old certificate authority now?", confirm_mode)?;
+        console.confirm("Stop trusting the old certificate authority now?", consent)?;
     }
-    let request = RotateCaRequest { finish };
-    let response = console.client()?.call(|mut api: Api| async move { api.rotate_ca(request).await }).await?;
-    if console.screen.is_json() {
-        let authorities: Vec<_> = response.authorities.iter().map(to_json).collect();
-        console.screen.print_json(&json!({ "authorities": authorities }))?;
-    } else if finish {
-        console.screen.print("Only the new certificate authority is trusted now.")?;
-    } else {
-        console
-            .screen
-            .print("The cluster has a new certificate authority, and the old one is still trusted.")?;
-        console.screen.note(
-            "Run `temps whoami` once on each client, and follow its instructions to update tokens used in scripts. Then finish with  \
-             temps cluster rotate-ca --finish",
-        );
+    let authorities = console.client()?.send(&RotateCaRequest { finish }, Api::rotate_ca).await?.authorities;
+    if finish {
+        return console
+            .print_result(&to_json(&authorities), "Only the new certificate authority is trusted now.");
     }
-    Ok(Code::Success)
+    console.print_with_hint(
+        &to_json(&authorities),
+        "The cluster has a new certificate authority, and the old one is still trusted.",
+        "Run `temps whoami` once on each client, and follow its instructions to update tokens used in scripts. Then finish with  \
+         temps cluster rotate-ca --finish",
+    )
 }
 
 /// Returns the names of tokens created before the newest CA.
@@ -64,30 +57,20 @@ async fn tokens_predating_rotation(console: &Console) -> Result<Vec<String>, Fai
     let client = console.client()?;
     let authorities = fetch_authorities(&client).await?;
     let ca_created_ms = authorities.first().map_or(0, |ca| ca.made_ms);
-    let tokens =
-        client.call(|mut api: Api| async move { api.list_tokens(ListTokensRequest {}).await }).await?;
-    Ok(tokens
-        .tokens
-        .into_iter()
-        .filter(|token| token.created_ms < ca_created_ms)
-        .map(|token| token.name)
-        .collect())
+    let tokens = client.send(&ListTokensRequest {}, Api::list_tokens).await?.tokens;
+    Ok(tokens.into_iter().filter(|token| token.created_ms < ca_created_ms).map(|token| token.name).collect())
 }
 
 async fn fetch_authorities(client: &Client) -> Result<Vec<CertificateAuthority>, Failure> {
-    Ok(client.call(|mut api: Api| async move { api.show_ca(ShowCaRequest {}).await }).await?.authorities)
+    Ok(client.send(&ShowCaRequest {}, Api::show_ca).await?.authorities)
 }
 
 /// Prints the CA certificates in PEM format.
 pub(super) async fn print_certificates(console: &mut Console) -> Result<Code, Failure> {
     let authorities = fetch_authorities(&console.client()?).await?;
-    if console.screen.is_json() {
-        console
-            .screen
-            .print_json(&json!({ "authorities": authorities.iter().map(to_json).collect::<Vec<_>>() }))?;
-        return Ok(Code::Success);
-    }
-    if let [new_ca, _] = &authorities[..] {
+    if let [new_ca, _] = &authorities[..]
+        && !console.screen.is_json()
+    {
         let (day, author) =
             (timeline::format_date(new_ca.made_ms, &console.screen.options.zone), escape(&new_ca.by));
         console.screen.note(&format!(
@@ -95,13 +78,15 @@ pub(super) async fn print_certificates(console: &mut Console) -> Result<Code, Fa
         ));
     }
     let certificates: Vec<_> = authorities.iter().map(|ca| ca.certificate.trim_end()).collect();
-    console.screen.print(&certificates.join("\n"))?;
-    Ok(Code::Success)
+    console.print_result(&to_json(&authorities), &certificates.join("\n"))
 }
 
-fn to_json(ca: &CertificateAuthority) -> serde_json::Value {
-    let created_ms = Some(ca.made_ms).filter(|at| *at > 0);
-    json!({ "certificate": ca.certificate, "made_at": time(created_ms), "by": text_or_null(&ca.by) })
+fn to_json(authorities: &[CertificateAuthority]) -> serde_json::Value {
+    let one = |ca: &CertificateAuthority| {
+        let created_ms = Some(ca.made_ms).filter(|at| *at > 0);
+        json!({ "certificate": ca.certificate, "made_at": time(created_ms), "by": text_or_null(&ca.by) })
+    };
+    json!({ "authorities": authorities.iter().map(one).collect::<Vec<_>>() })
 }
 
 /// During a CA rotation, updates the stored token to pin the new CA. If the token does not come from the

@@ -3,9 +3,8 @@
 mod acme;
 mod domain;
 
-use std::time::Duration;
-
 use serde_json::json;
+use temps_core::text::parse::duration;
 use temps_wire::client::Api;
 use temps_wire::proto::{
     ClusterStatusRequest, ClusterStatusResponse, CreateJoinTokenRequest, UpgradeClusterRequest,
@@ -14,9 +13,9 @@ use temps_wire::wording::machine;
 
 use super::servers::create;
 use super::{addresses, authority, render_table};
+use crate::commands::Console;
 use crate::commands::access::people;
 use crate::commands::backups::recovery_key;
-use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::json;
 use crate::screen::escape;
@@ -32,8 +31,8 @@ pub enum ClusterCommand {
     #[command(after_help = "Example, on the new machine:\n  temps server --join HOST:PORT --token TOKEN")]
     Token {
         /// How long the token is valid
-        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = parse_duration)]
-        ttl: Duration,
+        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = duration::parse)]
+        ttl: u64,
         /// How many machines can join with the token
         #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         uses: u32,
@@ -49,8 +48,8 @@ pub enum ClusterCommand {
     )]
     SetupCode {
         /// How long the code is valid
-        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = parse_duration)]
-        ttl: Duration,
+        #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = duration::parse)]
+        ttl: u64,
     },
     /// Generate the key needed to decrypt and restore backups
     RecoveryKey(recovery_key::RecoveryKeyArgs),
@@ -89,27 +88,22 @@ pub(in crate::commands) async fn run(
 }
 
 async fn show_status(console: &mut Console) -> Result<Code, Failure> {
-    let request = ClusterStatusRequest {};
-    let status = console.client()?.call(|mut api| async move { api.cluster_status(request).await }).await?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({
-            "node": status.node,
-            "leader": status.leader,
-            "term": status.term,
-            "index": status.index,
-            "state_hash": status.state_hash,
-            "quorum": status.quorum,
-            "version": status.version,
-            "known_version": status.known_version,
-            "nodes": status.nodes.iter().map(json::node).collect::<Vec<_>>(),
-            "recovery_key": status.recovery_key.as_ref().map(|key| json!({
-                "recipient": key.recipient, "set_ms": key.set_ms, "by": key.by,
-            })),
-        }))?;
-    } else {
-        console.screen.print(&render_status(&status))?;
-    }
-    Ok(Code::Success)
+    let status = console.client()?.send(&ClusterStatusRequest {}, Api::cluster_status).await?;
+    let value = json!({
+        "node": status.node,
+        "leader": status.leader,
+        "term": status.term,
+        "index": status.index,
+        "state_hash": status.state_hash,
+        "quorum": status.quorum,
+        "version": status.version,
+        "known_version": status.known_version,
+        "nodes": status.nodes.iter().map(json::node).collect::<Vec<_>>(),
+        "recovery_key": status.recovery_key.as_ref().map(|key| json!({
+            "recipient": key.recipient, "set_ms": key.set_ms, "by": key.by,
+        })),
+    });
+    console.print_result(&value, &render_status(&status))
 }
 
 fn render_status(status: &ClusterStatusResponse) -> String {
@@ -144,29 +138,22 @@ fn render_status(status: &ClusterStatusResponse) -> String {
 }
 
 async fn upgrade(console: &mut Console, consent: ConfirmArgs) -> Result<Code, Failure> {
-    let confirm_mode = console.settings.confirm_mode(consent);
     let question = "Older versions of temps will no longer start on these nodes. Upgrade the cluster now?";
-    console.screen.confirm(question, confirm_mode)?;
-    let call = |mut api: Api| async move { api.upgrade_cluster(UpgradeClusterRequest {}).await };
-    let no_change = console.client()?.call(call).await?.no_change;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "no_change": no_change }))?;
-    } else if no_change {
-        console.screen.print("The cluster already uses the newest log format that all nodes support.")?;
-    } else {
-        console.screen.print("The cluster was upgraded; new features are enabled.")?;
-    }
-    Ok(Code::Success)
+    console.confirm(question, consent)?;
+    let no_change = console.client()?.send(&UpgradeClusterRequest {}, Api::upgrade_cluster).await?.no_change;
+    let text = match no_change {
+        true => "The cluster already uses the newest log format that all nodes support.",
+        false => "The cluster was upgraded; new features are enabled.",
+    };
+    console.print_result(&json!({ "no_change": no_change }), text)
 }
 
-async fn create_join_token(console: &mut Console, ttl: Duration, uses: u32) -> Result<Code, Failure> {
-    if ttl.is_zero() {
+async fn create_join_token(console: &mut Console, ttl_ms: u64, uses: u32) -> Result<Code, Failure> {
+    if ttl_ms == 0 {
         return Err(Failure::usage("--ttl must be greater than 0").help("for example: --ttl 1h"));
     }
-    let ttl_ms = u64::try_from(ttl.as_millis()).map_err(Failure::usage)?;
     let request = CreateJoinTokenRequest { ttl_ms, uses };
-    let token =
-        console.client()?.call(|mut api| async move { api.create_join_token(request).await }).await?.token;
+    let token = console.client()?.send(&request, Api::create_join_token).await?.token;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "token": token, "ttl_ms": ttl_ms, "uses": uses }))?;
     } else {

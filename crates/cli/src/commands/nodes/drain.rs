@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use temps_core::text;
-use temps_wire::client::Client;
+use temps_wire::client::{Api, Client};
 use temps_wire::proto::{DrainNodeRequest, GetNodeRequest, LeftOnNode, Node, NodeDetail};
 use temps_wire::states::NodeState;
 use temps_wire::wording::machine;
@@ -34,21 +34,16 @@ pub struct WaitArgs {
 
 pub(super) async fn drain(console: &mut Console, node: &Node, wait_args: WaitArgs) -> Result<Code, Failure> {
     let client = console.client()?;
-    let request = DrainNodeRequest { node: node.id };
     // Announce volume moves only if the node is not lost, because nothing can be copied from a lost node.
     if node.status() != Some(NodeState::Lost) {
         super::super::volumes::announce_moves(console, &node.name).await;
     }
-    client.call(|mut api| async move { api.drain_node(request).await }).await?;
+    client.send(&DrainNodeRequest { node: node.id }, Api::drain_node).await?;
     let name = escape(&node.name);
     if wait_args.detach {
-        if console.screen.is_json() {
-            console.screen.print_json(&json!({ "node": node.name, "draining": true, "detached": true }))?;
-        } else {
-            console.screen.print(&format!("{name} is being drained."))?;
-            console.screen.note(&format!("Follow the drain with  temps nodes drain {name}"));
-        }
-        return Ok(Code::Success);
+        let value = json!({ "node": node.name, "draining": true, "detached": true });
+        let hint = format!("Follow the drain with  temps nodes drain {name}");
+        return console.print_with_hint(&value, &format!("{name} is being drained."), &hint);
     }
     let mut progress = DrainProgress::default();
     let result = tokio::select! {
@@ -90,8 +85,7 @@ async fn follow(
 ) -> Result<NodeDetail, Failure> {
     let deadline = Instant::now().checked_add(timeout);
     loop {
-        let request = GetNodeRequest { node };
-        let detail = client.call(|mut api| async move { api.get_node(request).await }).await?;
+        let detail = client.send(&GetNodeRequest { node }, Api::get_node).await?;
         progress.remaining_items.clone_from(&detail.left);
         progress.print_changes(screen);
         let node_status = detail.node.clone().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use temps_core::model::EventType;
-use temps_wire::client::{Client, ClientError};
+use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{GetNodeRequest, Node, NodeDetail, RebootNodeRequest};
 use temps_wire::states::{DrainWork, NodeState};
 use tokio::time::{Instant, sleep, timeout};
@@ -52,10 +52,7 @@ pub(super) async fn reboot(console: &mut Console, nodes: &[Node], args: RebootAr
         targets.sort_by_key(|node| (!node.rebooting, node.leader));
     }
     let names: Vec<_> = targets.iter().map(|node| node.name.as_str()).collect();
-    let confirm_mode = console.settings.confirm_mode(args.consent);
-    console
-        .screen
-        .confirm(&format!("Drain and reboot {}, one at a time?", escape(&names.join(", "))), confirm_mode)?;
+    console.confirm(&format!("Drain and reboot {}, one at a time?", names.join(", ")), args.consent)?;
     let client = console.client()?;
     for (i, node) in targets.iter().enumerate() {
         let name = escape(&node.name);
@@ -83,7 +80,7 @@ pub(super) async fn reboot(console: &mut Console, nodes: &[Node], args: RebootAr
 /// Reboots one node and waits until it is serving again.
 async fn reboot_node(client: &Client, screen: &mut Screen, node: &Node, force: bool) -> Result<(), Failure> {
     let (name, request) = (escape(&node.name), RebootNodeRequest { node: node.id, force });
-    client.call(|mut api| async move { api.reboot_node(request).await }).await?;
+    client.send(&request, Api::reboot_node).await?;
     screen.note(&format!("{name}: draining"));
     // A cluster of one or two nodes is unavailable during the reboot, so failed polls are not reported.
     let client = client.clone().with_warning_handler(|_| {});
@@ -91,11 +88,10 @@ async fn reboot_node(client: &Client, screen: &mut Screen, node: &Node, force: b
     loop {
         sleep(POLL_INTERVAL).await;
         let request = GetNodeRequest { node: node.id };
-        let NodeDetail { node, left, events } =
-            match client.call(|mut api| async move { api.get_node(request).await }).await {
-                Err(ClientError::Unreachable { .. } | ClientError::NoQuorum { .. }) => continue,
-                detail => detail?,
-            };
+        let NodeDetail { node, left, events } = match client.send(&request, Api::get_node).await {
+            Err(ClientError::Unreachable { .. } | ClientError::NoQuorum { .. }) => continue,
+            detail => detail?,
+        };
         let node = node.unwrap_or_default();
         for address in left.iter().filter(|item| {
             item.state() == Some(DrainWork::Moving) && printed_reasons.insert(item.why.clone())

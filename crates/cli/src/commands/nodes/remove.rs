@@ -1,6 +1,7 @@
 //! `temps nodes rm`: permanently removes a node from the cluster.
 
 use serde_json::json;
+use temps_wire::client::Api;
 use temps_wire::proto::{Node, RemoveNodeRequest};
 use temps_wire::wording::machine;
 
@@ -15,23 +16,14 @@ pub(super) async fn remove(
     force: bool,
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
-    let confirm_mode = console.settings.confirm_mode(consent);
     let client = console.client()?;
-    let name = escape(&node.name);
-    console.screen.confirm(&confirmation_prompt(node, force), confirm_mode)?;
-    let request = RemoveNodeRequest { node: node.id, force };
-    let response = client.call(|mut api| async move { api.remove_node(request).await }).await?;
-    if console.screen.is_json() {
-        console
-            .screen
-            .print_json(&json!({ "node": node.name, "removed": true, "no_change": response.no_change }))?;
-        return Ok(Code::Success);
-    }
-    console.screen.print(&format!("{name} was removed."))?;
-    console.screen.note(
+    console.confirm(&confirmation_prompt(node, force), consent)?;
+    let response = client.send(&RemoveNodeRequest { node: node.id, force }, Api::remove_node).await?;
+    console.print_with_hint(
+        &json!({ "node": node.name, "removed": true, "no_change": response.no_change }),
+        &format!("{} was removed.", escape(&node.name)),
         "The Temps server on that node will exit automatically. The machine can join again with an empty data directory.",
-    );
-    Ok(Code::Success)
+    )
 }
 
 fn confirmation_prompt(node: &Node, force: bool) -> String {

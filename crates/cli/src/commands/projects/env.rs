@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_json::json;
+use temps_deploy::connection::or_empty;
 use temps_project::{import, names, text_file};
-use temps_wire::client::{Api, ClientError};
+use temps_wire::client::Api;
 use temps_wire::proto::{
     ListSecretsRequest, ListVariablesRequest, NewSecret, SetSecretsRequest, SetVariablesRequest,
 };
@@ -95,13 +96,7 @@ pub(in crate::commands) async fn run(console: &mut Console, command: EnvCommand)
             update(console, &target, Changes { remove: keys, ..Changes::default() }).await
         }
         EnvCommand::Import { file, target, consent } => {
-            let bytes = if file.as_os_str() == "-" {
-                console.screen.read_input()?
-            } else {
-                let path = console.cwd.join(&file);
-                std::fs::read(&path)
-                    .map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))?
-            };
+            let bytes = secrets::read_secret_bytes(console, Some(&file))?;
             let variables =
                 parse_env_file(bytes).map_err(|e| Failure::usage(format!("{}{e}", file.display())))?;
             import(console, &target, variables, consent).await
@@ -116,15 +111,14 @@ async fn import(
     values: BTreeMap<String, String>,
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
-    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let (project, environment) = console.target(target)?;
     let subject = format!("{project} ({environment})");
     let request = ListSecretsRequest { project: project.clone(), environment: environment.clone() };
-    let stored_secrets = match console.client()?.send(&request, Api::list_secrets).await {
-        Err(ClientError::NotFound { .. }) => Vec::new(),
-        response => response?.secrets,
-    };
+    let client = console.client()?;
+    let stored_secrets = or_empty(client.send(&request, Api::list_secrets).await)?.secrets;
     let stored_secrets: BTreeMap<_, _> = stored_secrets.into_iter().map(|s| (s.name, s.file)).collect();
-    let existing = fetch(console, ListVariablesRequest { project, environment, values: true }).await?;
+    let request = ListVariablesRequest { project, environment, values: true };
+    let existing = or_empty(client.send(&request, Api::list_variables).await)?.variables;
     // The value of a secret cannot be compared.
     let differing: Vec<_> = values
         .iter()
@@ -135,7 +129,7 @@ async fn import(
         .collect();
     if !differing.is_empty() {
         let question = format!("Overwrite {} in {subject} with the file's values?", differing.join(", "));
-        console.screen.confirm(&escape(&question), console.settings.confirm_mode(consent))?;
+        console.confirm(&question, consent)?;
     }
     let mut changes = Changes::default();
     for (name, value) in values {
@@ -153,17 +147,6 @@ async fn import(
         }
     }
     update(console, target, changes).await
-}
-
-/// Returns an environment's variables, or none if it does not exist.
-async fn fetch(
-    console: &Console,
-    request: ListVariablesRequest,
-) -> Result<BTreeMap<String, String>, Failure> {
-    match console.client()?.send(&request, Api::list_variables).await {
-        Err(ClientError::NotFound { .. }) => Ok(BTreeMap::new()),
-        response => Ok(response?.variables),
-    }
 }
 
 /// Parses `KEY=VALUE` arguments. The value `-` is replaced by the contents of stdin.
@@ -218,12 +201,8 @@ async fn update(console: &mut Console, target: &Target, changes: Changes) -> Res
     let Changes { set, remove, secrets } = changes;
     let mut names: Vec<String> = set.keys().cloned().collect();
     let secret_names: Vec<String> = secrets.iter().map(|secret| secret.name.clone()).collect();
-    let request = SetVariablesRequest {
-        project: console.project(target)?,
-        environment: console.environment(target)?,
-        set,
-        remove,
-    };
+    let (project, environment) = console.target(target)?;
+    let request = SetVariablesRequest { project, environment, set, remove };
     let (removed, not_set) = partition_existing(console, &request).await?;
     let place = (request.project.as_str(), request.environment.as_str());
     let mut no_change = console.send_to_declared(place, &request, Api::set_variables).await?.no_change;
@@ -289,7 +268,8 @@ async fn partition_existing(
         return Ok((Vec::new(), Vec::new()));
     }
     let (project, environment) = (request.project.clone(), request.environment.clone());
-    let existing = fetch(console, ListVariablesRequest { project, environment, values: false }).await?;
+    let list = ListVariablesRequest { project, environment, values: false };
+    let existing = or_empty(console.client()?.send(&list, Api::list_variables).await)?.variables;
     Ok(request.remove.iter().cloned().partition(|name| existing.contains_key(name)))
 }
 

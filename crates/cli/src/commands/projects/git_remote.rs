@@ -206,26 +206,27 @@ async fn relay_push(
             }
             Ok(Some(output)) if output.stream == "err" => console.screen.write_stderr(&output.text),
             Ok(Some(output)) => console.screen.write_stdout(&output.text)?,
+            Ok(None) if request_retry(console) => return Ok(Code::Unreachable),
             Ok(None) => {
-                return request_retry(console).unwrap_or_else(|| {
-                    Err(Failure::other("the connection was lost; push again to see the deployment's status"))
-                });
+                return Err(Failure::other(
+                    "the connection was lost; push again to see the deployment's status",
+                ));
             }
-            Err(status) => {
-                let error = ClientError::from(status);
-                let retry_result = matches!(error, ClientError::Unreachable { .. })
-                    .then(|| request_retry(console))
-                    .flatten();
-                return retry_result.unwrap_or_else(|| Err(error.into()));
-            }
+            Err(status) => match ClientError::from(status) {
+                ClientError::Unreachable { .. } if request_retry(console) => return Ok(Code::Unreachable),
+                error => return Err(error.into()),
+            },
         }
     }
 }
 
-/// Requests a retry by creating the marker file. Returns `None` if no attempts are left or the file cannot be
+/// Requests a retry by creating the marker file. Returns `false` if no attempts are left or the file cannot be
 /// written.
-fn request_retry(console: &mut Console) -> Option<Result<Code, Failure>> {
-    std::fs::write(console.settings.env_vars.get(RETRY_MARKER_VAR)?, "").ok()?;
+fn request_retry(console: &mut Console) -> bool {
+    let marker = console.settings.env_vars.get(RETRY_MARKER_VAR);
+    if marker.is_none_or(|path| std::fs::write(path, "").is_err()) {
+        return false;
+    }
     console.screen.note("the connection to the node was lost during the push; retrying");
-    Some(Ok(Code::Unreachable))
+    true
 }

@@ -117,49 +117,28 @@ async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
     let request = ListJobsRequest { project, environment };
     let jobs = console.client()?.send(&request, Api::list_jobs).await?.jobs;
     let ListJobsRequest { project, environment } = request;
-    if console.screen.is_json() {
-        let jobs: Vec<_> = jobs.iter().map(view::job_json).collect();
-        console
-            .screen
-            .print_json(&json!({ "project": project, "environment": environment, "jobs": jobs }))?;
-    } else if jobs.is_empty() {
-        console.screen.print(&format!(
-            "{project} ({environment}) has no jobs. Add [jobs.NAME] to temps.toml, and deploy."
-        ))?;
+    let text = if jobs.is_empty() {
+        format!("{project} ({environment}) has no jobs. Add [jobs.NAME] to temps.toml, and deploy.")
     } else {
-        let table = view::jobs_table(&jobs, &console.screen.options.zone);
-        console.screen.print(&table)?;
-    }
-    Ok(Code::Success)
+        view::jobs_table(&jobs, &console.screen.options.zone)
+    };
+    let jobs: Vec<_> = jobs.iter().map(view::job_json).collect();
+    console.print_result(&json!({ "project": project, "environment": environment, "jobs": jobs }), &text)
 }
 
 async fn show(console: &mut Console, args: JobArgs) -> Result<Code, Failure> {
     let request = args.into_request(console)?;
-    let job = fetch_job(&console.client()?, &request).await?.ok_or_else(|| unknown_job(&request))?;
-    if console.screen.is_json() {
-        console.screen.print_json(&view::job_json(&job))?;
-    } else {
-        let description = view::describe_job(&job, &console.screen.options.zone);
-        console.screen.print(&description)?;
-    }
-    Ok(Code::Success)
+    let job = fetch_job(&console.client()?, &request).await?;
+    console.print_result(&view::job_json(&job), &view::describe_job(&job, &console.screen.options.zone))
 }
 
 fn print_queued(console: &mut Console, request: &JobRequest, number: u64) -> Result<Code, Failure> {
     let JobRequest { project, environment, job } = request;
-    if console.screen.is_json() {
-        console.screen.print_json(
-            &json!({ "project": project, "environment": environment, "job": job, "run": number }),
-        )?;
-    } else {
-        console
-            .screen
-            .print(&format!("Run {number} of job {job} of {project} ({environment}) is queued."))?;
-        console.screen.note(&format!(
-            "Follow it with  temps jobs logs {job} --run {number} -f -p {project} -e {environment}"
-        ));
-    }
-    Ok(Code::Success)
+    console.print_with_hint(
+        &json!({ "project": project, "environment": environment, "job": job, "run": number }),
+        &format!("Run {number} of job {job} of {project} ({environment}) is queued."),
+        &format!("Follow it with  temps jobs logs {job} --run {number} -f -p {project} -e {environment}"),
+    )
 }
 
 async fn await_run(console: &mut Console, request: &JobRequest, number: u64) -> Result<Code, Failure> {
@@ -196,28 +175,19 @@ fn print_change(
     texts: [&str; 2],
 ) -> Result<Code, Failure> {
     let JobRequest { project, environment, job } = request;
-    if console.screen.is_json() {
-        let result =
-            json!({ "project": project, "environment": environment, "job": job, "no_change": no_change });
-        console.screen.print_json(&result)?;
-    } else {
-        console
-            .screen
-            .print(&format!("Job {job} of {project} ({environment}) {}.", texts[usize::from(no_change)]))?;
-    }
-    Ok(Code::Success)
+    console.print_result(
+        &json!({ "project": project, "environment": environment, "job": job, "no_change": no_change }),
+        &format!("Job {job} of {project} ({environment}) {}.", texts[usize::from(no_change)]),
+    )
 }
 
-async fn fetch_job(client: &Client, request: &JobRequest) -> Result<Option<Job>, Failure> {
-    let list_request =
-        ListJobsRequest { project: request.project.clone(), environment: request.environment.clone() };
+async fn fetch_job(client: &Client, request: &JobRequest) -> Result<Job, Failure> {
+    let JobRequest { project, environment, job } = request;
+    let list_request = ListJobsRequest { project: project.clone(), environment: environment.clone() };
     let jobs = client.send(&list_request, Api::list_jobs).await?.jobs;
-    Ok(jobs.into_iter().find(|job| job.name == request.job))
-}
-
-fn unknown_job(JobRequest { project, environment, job }: &JobRequest) -> Failure {
-    let message = format!(
-        "there is no job {job:?} in the live release of {project} ({environment}); see `temps jobs list`"
-    );
-    Failure::other(message)
+    jobs.into_iter().find(|known| known.name == *job).ok_or_else(|| {
+        Failure::other(format!(
+            "there is no job {job:?} in the live release of {project} ({environment}); see `temps jobs list`"
+        ))
+    })
 }

@@ -67,46 +67,37 @@ pub struct RemoveArgs {
 }
 
 pub(in crate::commands) async fn stop(console: &mut Console, args: StopArgs) -> Result<Code, Failure> {
-    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
-    let confirm_mode = console.settings.confirm_mode(args.consent);
+    let (project, environment) = console.target(&args.target)?;
     let question = format!(
         "Stop {project} ({environment})? Requests will get 503 until the environment is started again."
     );
-    console.screen.confirm(&question, confirm_mode)?;
+    console.confirm(&question, args.consent)?;
     let request = StopEnvironmentRequest { project, environment, accept: args.accept.accept };
     let LifecycleChanged { no_change, cancelled, release, .. } =
         console.client()?.send(&request, Api::stop_environment).await?;
     let StopEnvironmentRequest { project, environment, .. } = request;
-    if console.screen.is_json() {
-        let value = json!({ "project": project, "environment": environment, "stopped": true, "no_change": no_change, "cancelled": cancelled, "release": release });
-        console.screen.print_json(&value)?;
-        return Ok(Code::Success);
-    }
+    let value = json!({ "project": project, "environment": environment, "stopped": true, "no_change": no_change, "cancelled": cancelled, "release": release });
     let status =
         if no_change { "is already stopped" } else { "will stop once its in-flight requests have finished" };
-    console.screen.print(&format!("{project} ({environment}) {status}."))?;
+    let mut text = format!("{project} ({environment}) {status}.");
     for number in &cancelled {
         let next =
             release.map_or("there is no release to start".to_owned(), |id| format!("a start runs r{id}"));
-        console.screen.print(&format!("Deployment #{number} was cancelled; {next}."))?;
+        text += &format!("\nDeployment #{number} was cancelled; {next}.");
     }
-    console.screen.note(&format!("Start it again with  temps start -p {project} -e {environment}"));
-    Ok(Code::Success)
+    let hint = format!("Start it again with  temps start -p {project} -e {environment}");
+    console.print_with_hint(&value, &text, &hint)
 }
 
 pub(in crate::commands) async fn start(console: &mut Console, args: StartArgs) -> Result<Code, Failure> {
-    let (project, environment) = (console.project(&args.target)?, console.environment(&args.target)?);
+    let (project, environment) = console.target(&args.target)?;
     let request = StartEnvironmentRequest { project, environment, empty_volumes: args.empty_volumes };
     let no_change = console.client()?.send(&request, Api::start_environment).await?.no_change;
     let StartEnvironmentRequest { project, environment, .. } = request;
-    if console.screen.is_json() {
-        let value = json!({ "project": project, "environment": environment, "stopped": false, "no_change": no_change });
-        console.screen.print_json(&value)?;
-        return Ok(Code::Success);
-    }
+    let value =
+        json!({ "project": project, "environment": environment, "stopped": false, "no_change": no_change });
     let status = if no_change { "is not stopped" } else { "is starting" };
-    console.screen.print(&format!("{project} ({environment}) {status}."))?;
-    Ok(Code::Success)
+    console.print_result(&value, &format!("{project} ({environment}) {status}."))
 }
 
 pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Code, Failure> {
@@ -144,38 +135,29 @@ pub(super) async fn remove(console: &mut Console, args: RemoveArgs) -> Result<Co
     while is_being_removed(console, &project, environment.as_deref()).await? {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    if console.screen.is_json() {
-        let volume_json =
-            |v: &RemainingVolume| json!({ "environment": v.environment, "node": v.node, "name": v.name });
-        let volumes: Vec<_> = volumes.iter().map(volume_json).collect();
-        let value = json!({
-            "project": project, "environment": environment, "removed": true, "no_change": no_change, "volumes": volumes,
-            "references": references, "revoked": revoked,
-        });
-        console.screen.print_json(&value)?;
-    } else {
-        console.screen.print(&format!("Removed {subject}."))?;
-        if !volumes.is_empty() {
-            console.screen.print(
-                "These volumes keep their data for `temps volumes adopt`, until `temps volumes rm`:",
-            )?;
-        }
-        for volume in &volumes {
-            console.screen.print(&escape(&describe_volume(&project, volume)))?;
-        }
-        if !revoked.is_empty() {
-            console.screen.print(&escape(&describe_revoked(&project, &revoked)))?;
-        }
-        if !references.is_empty() {
-            console.screen.print(&format!(
-                "The following entries still refer to {project} and will apply to a new project with that name:"
-            ))?;
-        }
-        for reference in &references {
-            console.screen.print(&format!("  {}", escape(reference)))?;
-        }
+    let volume_json =
+        |v: &RemainingVolume| json!({ "environment": v.environment, "node": v.node, "name": v.name });
+    let value = json!({
+        "project": project, "environment": environment, "removed": true, "no_change": no_change,
+        "volumes": volumes.iter().map(volume_json).collect::<Vec<_>>(), "references": references, "revoked": revoked,
+    });
+    let mut lines = vec![format!("Removed {subject}.")];
+    if !volumes.is_empty() {
+        lines.push(
+            "These volumes keep their data for `temps volumes adopt`, until `temps volumes rm`:".to_owned(),
+        );
     }
-    Ok(Code::Success)
+    lines.extend(volumes.iter().map(|volume| escape(&describe_volume(&project, volume))));
+    if !revoked.is_empty() {
+        lines.push(escape(&describe_revoked(&project, &revoked)));
+    }
+    if !references.is_empty() {
+        lines.push(format!(
+            "The following entries still refer to {project} and will apply to a new project with that name:"
+        ));
+    }
+    lines.extend(references.iter().map(|reference| format!("  {}", escape(reference))));
+    console.print_result(&value, &lines.join("\n"))
 }
 
 /// Formats the sentence about the tokens, people and channels that have lost a removed project.

@@ -70,14 +70,8 @@ pub(in crate::commands) async fn run(
             let project = console.project(&project.into())?;
             let preview = find_preview(console, &project, &name).await?;
             let url = url_with_login(&preview);
-            if console.screen.is_json() {
-                console
-                    .screen
-                    .print_json(&json!({ "url": url, "user": "preview", "password": preview.password }))?;
-            } else {
-                console.screen.print(&escape(&url))?;
-            }
-            Ok(Code::Success)
+            let value = json!({ "url": url, "user": "preview", "password": preview.password });
+            console.print_result(&value, &escape(&url))
         }
         PreviewsCommand::Rm { name, project } => {
             let project = console.project(&project.into())?;
@@ -85,12 +79,8 @@ pub(in crate::commands) async fn run(
             let request = RemovePreviewRequest { project, environment };
             console.client()?.send(&request, Api::remove_preview).await?;
             let RemovePreviewRequest { project, environment } = &request;
-            print_result(
-                console,
-                "removed",
-                environment,
-                &format!("The preview {environment} of {project} was removed."),
-            )
+            let text = format!("The preview {environment} of {project} was removed.");
+            console.print_result(&json!({ "removed": environment }), &escape(&text))
         }
         PreviewsCommand::Approve { number, commit, project } => {
             approve(console, number, commit, &project.into()).await
@@ -103,13 +93,9 @@ pub(in crate::commands) async fn run(
                 "Previews of {} have a new password; run `temps previews open` to see it.",
                 request.project
             );
-            print_result(console, "project", &request.project, &message)
+            console.print_result(&json!({ "project": request.project }), &message)
         }
     }
-}
-
-fn print_result(console: &mut Console, key: &str, value: &str, text: &str) -> Result<Code, Failure> {
-    console.print_result(&json!({ key: value }), &escape(text))
 }
 
 async fn fetch_previews(console: &Console, project: &str) -> Result<ListPreviewsResponse, Failure> {
@@ -247,10 +233,7 @@ async fn approve(
     }
     let request = ApprovePreviewRequest { project, pull_request: number, commit: pending_pr.commit };
     console.client()?.send(&request, Api::approve_preview).await?;
-    print_result(
-        console,
-        "approved",
-        &request.commit,
-        &format!("Pull request {number} of {} will be built from commit {short_commit}.", request.project),
-    )
+    let text =
+        format!("Pull request {number} of {} will be built from commit {short_commit}.", request.project);
+    console.print_result(&json!({ "approved": request.commit }), &escape(&text))
 }

@@ -57,46 +57,29 @@ pub(in crate::commands) async fn run(
             if let Some(warning) = console.client()?.send(&request, Api::set_registry).await?.warning {
                 console.screen.warn(&escape(&warning));
             }
-            print_result(console, &request.host, true)
+            let text = format!("All nodes will now use these credentials for {}.", escape(&request.host));
+            console.print_result(&json!({ "host": request.host, "logged_in": true }), &text)
         }
         RegistriesCommand::List => list(console).await,
         RegistriesCommand::Rm { host } => {
             let request = RemoveRegistryRequest { host };
             console.client()?.send(&request, Api::remove_registry).await?;
-            print_result(console, &request.host, false)
+            let text = format!("Removed the credentials for {}.", escape(&request.host));
+            console.print_result(&json!({ "host": request.host, "logged_in": false }), &text)
         }
     }
-}
-
-fn print_result(console: &mut Console, host: &str, logged_in: bool) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "host": host, "logged_in": logged_in }))?;
-    } else if logged_in {
-        console.screen.print(&format!("All nodes will now use these credentials for {}.", escape(host)))?;
-    } else {
-        console.screen.print(&format!("Removed the credentials for {}.", escape(host)))?;
-    }
-    Ok(Code::Success)
 }
 
 async fn list(console: &mut Console) -> Result<Code, Failure> {
-    let call = |mut api: Api| async move { api.list_registries(ListRegistriesRequest {}).await };
-    let registries = console.client()?.call(call).await?.registries;
-    if console.screen.is_json() {
-        let items: Vec<_> = registries
-            .iter()
-            .map(|r| json!({ "host": r.host, "user": r.user, "set_at": time(Some(r.set_ms)), "by": r.by }))
-            .collect();
-        console.screen.print_json(&json!({ "registries": items }))?;
-    } else if registries.is_empty() {
-        console.screen.print("No registry credentials are stored.")?;
-    } else {
-        let mut table = Table::new(["REGISTRY", "USER", "SET", "BY"]);
-        for r in &registries {
-            let set_at = timeline::format_date(r.set_ms, &console.screen.options.zone);
-            table.add_row([escape(&r.host), escape(&r.user), set_at, escape(&r.by)]);
-        }
-        console.screen.print(&table.render())?;
+    let registries =
+        console.client()?.send(&ListRegistriesRequest {}, Api::list_registries).await?.registries;
+    let (mut items, mut table) = (Vec::new(), Table::new(["REGISTRY", "USER", "SET", "BY"]));
+    for r in registries {
+        items.push(json!({ "host": r.host, "user": r.user, "set_at": time(Some(r.set_ms)), "by": r.by }));
+        let set_at = timeline::format_date(r.set_ms, &console.screen.options.zone);
+        table.add_row([r.host, r.user, set_at, r.by]);
     }
-    Ok(Code::Success)
+    let text =
+        if items.is_empty() { "No registry credentials are stored.".to_owned() } else { table.render() };
+    console.print_result(&json!({ "registries": items }), &text)
 }

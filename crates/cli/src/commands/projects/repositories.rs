@@ -109,7 +109,7 @@ pub(in crate::commands) async fn run(
             console.client()?.send(&request, Api::sync_repository).await?;
             let text =
                 format!("The cluster is checking the repository of {} for new commits.", request.project);
-            print_result(console, &request.project, &text)
+            console.print_result(&json!({ "project": request.project }), &text)
         }
         RepositoriesCommand::Rm { project } => {
             let request = DisconnectRepositoryRequest { project: console.project(&project.into())? };
@@ -118,18 +118,17 @@ pub(in crate::commands) async fn run(
                 "Pushes to the repository are no longer deployed to {}. Running instances are not affected.",
                 request.project
             );
-            print_result(console, &request.project, &text)
+            console.print_result(&json!({ "project": request.project }), &text)
         }
     }
 }
 
-fn print_result(console: &mut Console, project: &str, text: &str) -> Result<Code, Failure> {
-    console.print_result(&json!({ "project": project }), text)
+async fn fetch_repositories(console: &Console) -> Result<Vec<Repository>, Failure> {
+    Ok(console.client()?.send(&ListRepositoriesRequest {}, Api::list_repositories).await?.repositories)
 }
 
-async fn fetch_repositories(console: &Console) -> Result<Vec<Repository>, Failure> {
-    let call = |mut api: Api| async move { api.list_repositories(ListRepositoriesRequest {}).await };
-    Ok(console.client()?.call(call).await?.repositories)
+async fn find_repository(console: &Console, project: &str) -> Result<Option<Repository>, Failure> {
+    Ok(fetch_repositories(console).await?.into_iter().find(|repository| repository.project == project))
 }
 
 fn connect_request(console: &mut Console, args: ConnectArgs) -> Result<ConnectRepositoryRequest, Failure> {
@@ -161,7 +160,7 @@ fn is_checked(repository: &Repository) -> bool {
 }
 
 async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Result<Code, Failure> {
-    let previous = fetch_repositories(console).await?.into_iter().find(|r| r.project == request.project);
+    let previous = find_repository(console, &request.project).await?;
     if previous.is_none() && request.url.is_empty() {
         return Err(Failure::usage(format!("{} has no repository yet; give its URL", request.project)));
     }
@@ -170,10 +169,7 @@ async fn connect(console: &mut Console, request: ConnectRepositoryRequest) -> Re
     // Wait for the first poll, so that a wrong token or URL is reported immediately.
     let deadline = Instant::now() + FIRST_POLL_TIMEOUT;
     let repository = loop {
-        let repository = fetch_repositories(console)
-            .await?
-            .into_iter()
-            .find(|repository| repository.project == request.project);
+        let repository = find_repository(console, &request.project).await?;
         if repository.as_ref().is_none_or(is_checked) || Instant::now() > deadline {
             break repository.unwrap_or_default();
         }

@@ -39,27 +39,18 @@ pub(in crate::commands) async fn run(console: &mut Console, args: ScaleArgs) -> 
             return Err(Failure::usage(format!("process `{process}` is specified twice")));
         }
     }
-    let request = ScaleRequest {
-        project: console.project(&args.target)?,
-        environment: console.environment(&args.target)?,
-        instances,
-        accept: args.accept.accept,
-    };
+    let (project, environment) = console.target(&args.target)?;
+    let request = ScaleRequest { project, environment, instances, accept: args.accept.accept };
     let no_change = console.client()?.send(&request, Api::scale).await?.no_change;
     let ScaleRequest { project, environment, instances, .. } = request;
-    if console.screen.is_json() {
-        console
-            .screen
-            .print_json(&json!({ "project": project, "environment": environment, "instances": instances, "no_change": no_change }))?;
-    } else {
-        let counts: Vec<String> = args.wanted.iter().map(|(process, n)| format!("{process}={n}")).collect();
-        let counts = counts.join(" ");
-        console.screen.print(&match no_change {
-            true => format!("{project} ({environment}) already has {counts}; nothing was changed."),
-            false => format!("Scaling {project} ({environment}) to {counts}."),
-        })?;
-    }
-    Ok(Code::Success)
+    let value = json!({ "project": project, "environment": environment, "instances": instances, "no_change": no_change });
+    let counts: Vec<String> = args.wanted.iter().map(|(process, n)| format!("{process}={n}")).collect();
+    let counts = counts.join(" ");
+    let text = match no_change {
+        true => format!("{project} ({environment}) already has {counts}; nothing was changed."),
+        false => format!("Scaling {project} ({environment}) to {counts}."),
+    };
+    console.print_result(&value, &text)
 }
 
 async fn reset_scale(
@@ -68,27 +59,20 @@ async fn reset_scale(
     target: &Target,
     accept: Vec<String>,
 ) -> Result<Code, Failure> {
-    let request = ResetScaleRequest {
-        project: console.project(target)?,
-        environment: console.environment(target)?,
-        processes: process.into_iter().collect(),
-        accept,
-    };
+    let (project, environment) = console.target(target)?;
+    let request =
+        ResetScaleRequest { project, environment, processes: process.into_iter().collect(), accept };
     let no_change = console.client()?.send(&request, Api::reset_scale).await?.no_change;
     let ResetScaleRequest { project, environment, processes, .. } = request;
-    if console.screen.is_json() {
-        let value = json!({ "project": project, "environment": environment, "reset": processes, "no_change": no_change });
-        console.screen.print_json(&value)?;
-    } else if no_change {
-        console.screen.print(&format!(
+    let value =
+        json!({ "project": project, "environment": environment, "reset": processes, "no_change": no_change });
+    let text = match no_change {
+        true => format!(
             "{project} ({environment}) already uses the instance counts in temps.toml; nothing was changed."
-        ))?;
-    } else {
-        console
-            .screen
-            .print(&format!("Scaling {project} ({environment}) to the instance counts in temps.toml."))?;
-    }
-    Ok(Code::Success)
+        ),
+        false => format!("Scaling {project} ({environment}) to the instance counts in temps.toml."),
+    };
+    console.print_result(&value, &text)
 }
 
 fn parse_instance_count(text: &str) -> Result<(String, u32), String> {

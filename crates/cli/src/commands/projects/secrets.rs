@@ -100,7 +100,7 @@ pub(in crate::commands) async fn run(
         SecretsCommand::Set { name, file, as_file, allow_empty, target } => {
             let summary = format!("Set {}", escape(&name));
             let secret = match as_file {
-                true => read_file_secret(console, name, file.as_deref()).await?,
+                true => read_file_secret(console, name, file.as_deref())?,
                 false => read_variable_secret(console, name, file.as_deref())?,
             };
             // Empty input usually means that the command that was piped into `temps` has failed.
@@ -150,11 +150,7 @@ fn read_variable_secret(
     Ok(NewSecret { name, value, file: false, base64: false })
 }
 
-async fn read_file_secret(
-    console: &mut Console,
-    name: String,
-    file: Option<&Path>,
-) -> Result<NewSecret, Failure> {
+fn read_file_secret(console: &mut Console, name: String, file: Option<&Path>) -> Result<NewSecret, Failure> {
     Ok(match String::from_utf8(read_secret_bytes(console, file)?) {
         Ok(value) => NewSecret { name, value, file: true, base64: false },
         Err(error) => NewSecret { name, value: STANDARD.encode(error.as_bytes()), file: true, base64: true },
@@ -174,12 +170,10 @@ pub(in crate::commands) fn read_secret_bytes(
     console: &mut Console,
     file: Option<&Path>,
 ) -> Result<Vec<u8>, Failure> {
-    Ok(match file.filter(|file| *file != Path::new("-")) {
-        None => console.screen.read_input()?,
-        Some(file) => std::fs::read(console.cwd.join(file)).map_err(|error| {
-            Failure::usage(format!("cannot read {}: {error}", escape(&file.display().to_string())))
-        })?,
-    })
+    match file.filter(|file| *file != Path::new("-")) {
+        None => console.screen.read_input(),
+        Some(file) => console.read_file(file),
+    }
 }
 
 async fn update(
@@ -189,23 +183,17 @@ async fn update(
     summary: &str,
 ) -> Result<Code, Failure> {
     let (request, no_change) = send_changes(console, target, changes).await?;
-    if console.screen.is_json() {
-        let secret_names: Vec<_> = request.set.iter().map(|secret| &secret.name).collect();
-        console
-            .screen
-            .print_json(&json!({ "set": secret_names, "removed": request.remove, "no_change": no_change }))?;
-    } else if no_change {
-        console.screen.print(&format!("Nothing changed in {}.", subject(&request)))?;
-    } else {
-        let (project, environment) = (escape(&request.project), escape(&request.environment));
-        console.screen.print(&format!(
-            "{summary} in {project} ({environment}). The change takes effect with the next deployment."
-        ))?;
-        console
-            .screen
-            .note(&format!("To apply the change now:  temps restart -p {project} -e {environment}"));
+    let secret_names: Vec<_> = request.set.iter().map(|secret| &secret.name).collect();
+    let value = json!({ "set": secret_names, "removed": request.remove, "no_change": no_change });
+    if no_change {
+        return console.print_result(&value, &format!("Nothing changed in {}.", subject(&request)));
     }
-    Ok(Code::Success)
+    let SetSecretsRequest { project, environment, .. } = request;
+    console.print_with_hint(
+        &value,
+        &format!("{summary} in {project} ({environment}). The change takes effect with the next deployment."),
+        &format!("To apply the change now:  temps restart -p {project} -e {environment}"),
+    )
 }
 
 /// Applies `changes` to the target environment. Returns the request that was sent and whether it was a no-op.
@@ -214,7 +202,7 @@ pub(super) async fn send_changes(
     target: &Target,
     changes: SetSecretsRequest,
 ) -> Result<(SetSecretsRequest, bool), Failure> {
-    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let (project, environment) = console.target(target)?;
     let request = SetSecretsRequest { project, environment, ..changes };
     let response = if request.set.is_empty() {
         console.client()?.send(&request, Api::set_secrets).await?
@@ -248,7 +236,7 @@ async fn confirm_loss(
     consent: ConfirmArgs,
 ) -> Result<(), Failure> {
     let (mut lost, _) = partition_stored(console, target, names).await?;
-    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let (project, environment) = console.target(target)?;
     let request = RestartRequest { project, environment, ..Default::default() };
     // A restart would change exactly the values that the live release lacks. Without a release, it is refused.
     if let Ok(comparison) = console.client()?.send(&request, Api::compare_restart).await
@@ -265,7 +253,7 @@ async fn confirm_loss(
         request.project,
         request.environment
     );
-    console.screen.confirm(&escape(&question), console.settings.confirm_mode(consent))
+    console.confirm(&question, consent)
 }
 
 async fn withdraw_secrets(
@@ -302,41 +290,25 @@ async fn withdraw_secrets(
 async fn retire_secrets(console: &mut Console, target: &Target, names: Vec<String>) -> Result<Code, Failure> {
     let changes = SetSecretsRequest { retire: names, ..Default::default() };
     let (request, no_change) = send_changes(console, target, changes).await?;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "retired": request.retire, "no_change": no_change }))?;
-    } else if no_change {
-        console
-            .screen
-            .print(&format!("No release of {} has an old value of the given secrets.", subject(&request)))?;
-    } else {
-        console.screen.print(&format!(
-            "Erased the old values. All releases of {} now use the latest value.",
-            subject(&request)
-        ))?;
-    }
-    Ok(Code::Success)
+    let subject = subject(&request);
+    let text = match no_change {
+        true => format!("No release of {subject} has an old value of the given secrets."),
+        false => format!("Erased the old values. All releases of {subject} now use the latest value."),
+    };
+    console.print_result(&json!({ "retired": request.retire, "no_change": no_change }), &text)
 }
 
 async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
     let (project, environment) = console.announce(target)?;
     let request = ListSecretsRequest { project, environment };
     let secrets = console.client()?.send(&request, Api::list_secrets).await?.secrets;
-    if console.screen.is_json() {
-        let items: Vec<_> = secrets
-            .iter()
-            .map(|s| json!({ "name": s.name, "file": s.file, "set_at": time(Some(s.set_ms)), "by": s.by }))
-            .collect();
-        console.screen.print_json(&json!({ "secrets": items }))?;
-    } else if secrets.is_empty() {
-        console.screen.print("There are no secrets.")?;
-    } else {
-        let mut table = Table::new(["NAME", "TYPE", "SET", "BY"]);
-        for s in &secrets {
-            let kind = if s.file { "file" } else { "variable" };
-            let set_at = timeline::format_date(s.set_ms, &console.screen.options.zone);
-            table.add_row([escape(&s.name), kind.to_owned(), set_at, escape(&s.by)]);
-        }
-        console.screen.print(&table.render())?;
+    let (mut items, mut table) = (Vec::new(), Table::new(["NAME", "TYPE", "SET", "BY"]));
+    for s in secrets {
+        items.push(json!({ "name": s.name, "file": s.file, "set_at": time(Some(s.set_ms)), "by": s.by }));
+        let kind = if s.file { "file" } else { "variable" };
+        let set_at = timeline::format_date(s.set_ms, &console.screen.options.zone);
+        table.add_row([s.name, kind.to_owned(), set_at, s.by]);
     }
-    Ok(Code::Success)
+    let text = if items.is_empty() { "There are no secrets.".to_owned() } else { table.render() };
+    console.print_result(&json!({ "secrets": items }), &text)
 }

@@ -81,31 +81,27 @@ pub(super) async fn set(console: &mut Console, args: SetArgs) -> Result<Code, Fa
         .send_to_declared((&request.project, &request.environment), &request, Api::set_settings)
         .await?;
     let SetSettingsRequest { project, environment, set, unset } = request;
-    if console.screen.is_json() {
-        let value = json!({
-            "project": project, "environment": environment, "set": set, "unset": unset,
-            "no_change": response.no_change, "deployment": response.deployment,
-        });
-        console.screen.print_json(&value)?;
-        return Ok(Code::Success);
-    }
+    let value = json!({
+        "project": project, "environment": environment, "set": set, "unset": unset,
+        "no_change": response.no_change, "deployment": response.deployment,
+    });
     if response.no_change {
-        console.screen.print(&format!("{project} ({environment}) already has these settings."))?;
+        return console
+            .print_result(&value, &format!("{project} ({environment}) already has these settings."));
     }
+    let mut lines = Vec::new();
     let pairs: Vec<_> = set.iter().map(|(key, text)| format!("{key} = {}", escape(text))).collect();
-    if !pairs.is_empty() && !response.no_change {
-        console.screen.print(&format!("Set {} for {project} ({environment}).", pairs.join(", ")))?;
+    if !pairs.is_empty() {
+        lines.push(format!("Set {} for {project} ({environment}).", pairs.join(", ")));
     }
-    if !unset.is_empty() && !response.no_change {
+    if !unset.is_empty() {
         let keys = unset.join(", ");
-        console.screen.print(&format!(
+        lines.push(format!(
             "Unset {keys} for {project} ({environment}): the values in temps.toml apply again."
-        ))?;
+        ));
     }
-    if !response.no_change {
-        console.screen.note(&pending_change_note(response.deployment, &project, &environment));
-    }
-    Ok(Code::Success)
+    let hint = pending_change_note(response.deployment, &project, &environment);
+    console.print_with_hint(&value, &lines.join("\n"), &hint)
 }
 
 /// Returns a note that explains when a change takes effect.
@@ -127,15 +123,13 @@ pub(super) async fn show(console: &mut Console, args: ShowArgs) -> Result<Code, 
     let (project, environment) = resolve_target(console, args.first, args.target)?;
     let client = console.client()?;
     let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
-    let call = client.send(&request, Api::get_settings);
-    let settings = call.await?;
+    let settings = client.send(&request, Api::get_settings).await?;
     let request = StatusRequest { project: project.clone(), environment: environment.clone() };
-    let call = client.send(&request, Api::status);
-    let status = call.await?.environments.into_iter().next().unwrap_or_default();
+    let status =
+        client.send(&request, Api::status).await?.environments.into_iter().next().unwrap_or_default();
     let request =
         ListVariablesRequest { project: project.clone(), environment: environment.clone(), values: false };
-    let call = client.send(&request, Api::list_variables);
-    let variables: Vec<String> = call.await?.variables.into_keys().collect();
+    let variables: Vec<_> = client.send(&request, Api::list_variables).await?.variables.into_keys().collect();
     if console.screen.is_json() {
         let mut value = json::environment(&status);
         value["project"] = json!(project);
@@ -226,8 +220,7 @@ fn resolve_target(
         }
         (first, flag) => first.or(flag),
     };
-    let target = Target { project, ..target };
-    Ok((console.project(&target)?, console.environment(&target)?))
+    console.target(&Target { project, ..target })
 }
 
 /// Looks up a setting by key. The error suggests a similar key.

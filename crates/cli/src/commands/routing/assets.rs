@@ -57,21 +57,17 @@ async fn list(console: &mut Console, target: &Target) -> Result<Code, Failure> {
     let request = ListAssetsRequest { project, environment };
     let response = console.client()?.send(&request, Api::list_assets).await?;
     let ListAssetsRequest { project, environment } = request;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({
-            "project": project,
-            "environment": environment,
-            "archives": response.archives.iter().map(to_json).collect::<Vec<_>>(),
-            "nodes_up": response.nodes_up,
-            "needs_upgrade": response.needs_upgrade,
-        }))?;
-    } else if response.archives.is_empty() {
-        console.screen.print(&format!("{project} ({environment}) has no archived assets."))?;
-    } else {
-        let table = render_table(&response, &console.screen.options.zone);
-        console.screen.print(&table)?;
+    let value = json!({
+        "project": project,
+        "environment": environment,
+        "archives": response.archives.iter().map(to_json).collect::<Vec<_>>(),
+        "nodes_up": response.nodes_up,
+        "needs_upgrade": response.needs_upgrade,
+    });
+    if response.archives.is_empty() {
+        return console.print_result(&value, &format!("{project} ({environment}) has no archived assets."));
     }
-    Ok(Code::Success)
+    console.print_result(&value, &render_table(&response, &console.screen.options.zone))
 }
 
 fn to_json(archive: &AssetArchive) -> Value {
@@ -109,31 +105,29 @@ fn render_table(response: &ListAssetsResponse, zone: &TimeZone) -> String {
 
 async fn purge(console: &mut Console, args: PurgeArgs) -> Result<Code, Failure> {
     let PurgeArgs { release, all, target, consent } = args;
-    let (project, environment) = (console.project(&target)?, console.environment(&target)?);
+    let (project, environment) = console.target(&target)?;
     let releases_text = release.map_or_else(|| "all releases".to_owned(), |release| format!("r{release}"));
     let subject = format!("{releases_text} of {project} ({environment})");
-    let confirm_mode = console.settings.confirm_mode(consent);
     let question = format!(
         "Purge the archived assets of {subject}? Pages that are still open may then fail to load these assets."
     );
-    console.screen.confirm(&question, confirm_mode)?;
+    console.confirm(&question, consent)?;
     let request = PurgeAssetsRequest { project, environment, release, all };
     let response = console.client()?.send(&request, Api::purge_assets).await?;
     let PurgeAssetsRequest { project, environment, .. } = request;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({
-            "project": project,
-            "environment": environment,
-            "release": release,
-            "no_change": response.no_change,
-            "remaining": response.remaining,
-            "serving": response.serving,
-        }))?;
-    } else if response.no_change {
-        console.screen.print(&format!("There are no archived assets for {subject}."))?;
-    } else {
-        console.screen.print(&format!("Purged the archived assets of {subject}."))?;
-    }
+    let value = json!({
+        "project": project,
+        "environment": environment,
+        "release": release,
+        "no_change": response.no_change,
+        "remaining": response.remaining,
+        "serving": response.serving,
+    });
+    let text = match response.no_change {
+        true => format!("There are no archived assets for {subject}."),
+        false => format!("Purged the archived assets of {subject}."),
+    };
+    console.print_result(&value, &text)?;
     for release in &response.serving {
         console.screen.note(&format!(
             "The running instances of r{release} still serve these files; deploy a release without the files to take them offline."

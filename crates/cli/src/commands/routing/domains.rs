@@ -92,7 +92,7 @@ async fn add(
         None => Default::default(),
     };
     let has_certificate = !certificate.is_empty();
-    let (project, environment) = (console.project(target)?, console.environment(target)?);
+    let (project, environment) = console.target(target)?;
     let request = AddDomainRequest { project, environment, name, certificate, key };
     let response =
         console.send_to_declared((&request.project, &request.environment), &request, Api::add_domain).await?;
@@ -152,14 +152,8 @@ async fn list(console: &mut Console, filter: &Filter) -> Result<Code, Failure> {
     let (project, environment) = console.filter(filter)?;
     let request = ListDomainsRequest { project, environment };
     let response = console.client()?.send(&request, Api::list_domains).await?;
-    if console.screen.is_json() {
-        console
-            .screen
-            .print_json(&json!({ "domains": response.domains.iter().map(to_json).collect::<Vec<_>>() }))?;
-    } else {
-        console.screen.print(&render_table(&response))?;
-    }
-    Ok(Code::Success)
+    let domains: Vec<_> = response.domains.iter().map(to_json).collect();
+    console.print_result(&json!({ "domains": domains }), &render_table(&response))
 }
 
 fn render_table(response: &ListDomainsResponse) -> String {
@@ -184,17 +178,9 @@ fn certificate_status(domain: &Domain, acme_enabled: bool) -> String {
 async fn remove(console: &mut Console, name: String, certificate_only: bool) -> Result<Code, Failure> {
     let request = RemoveDomainRequest { name, certificate_only };
     console.client()?.send(&request, Api::remove_domain).await?;
-    if console.screen.is_json() {
-        let is_domain_removed = !certificate_only;
-        let value =
-            json!({ "domain": request.name, "removed": is_domain_removed, "certificate_removed": true });
-        console.screen.print_json(&value)?;
-    } else if certificate_only {
-        console.screen.print(&format!("The certificate of {} was removed.", escape(&request.name)))?;
-    } else {
-        console.screen.print(&format!("The domain {} was removed.", escape(&request.name)))?;
-    }
-    Ok(Code::Success)
+    let value = json!({ "domain": request.name, "removed": !certificate_only, "certificate_removed": true });
+    let subject = if certificate_only { "The certificate of" } else { "The domain" };
+    console.print_result(&value, &format!("{subject} {} was removed.", escape(&request.name)))
 }
 
 async fn verify(console: &mut Console, name: String, port: u16) -> Result<Code, Failure> {

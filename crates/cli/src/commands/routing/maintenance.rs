@@ -59,7 +59,7 @@ pub(in crate::commands) async fn run(
         }
         MaintenanceCommand::Off { target } => (None, Vec::new(), target),
     };
-    let (project, environment) = (console.project(&target)?, console.environment(&target)?);
+    let (project, environment) = console.target(&target)?;
     let request = SetMaintenanceRequest { project, environment, maintenance, unset };
     let SetMaintenanceResponse { no_change, maintenance: result } =
         console.client()?.send(&request, Api::set_maintenance).await?;
@@ -74,16 +74,13 @@ pub(in crate::commands) async fn run(
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
     }
-    console.screen.print(&match (is_enabled, no_change) {
-        (true, false) => {
-            format!(
-                "{project} ({environment}) is in maintenance mode: every new request gets a 503 response."
-            )
-        }
-        (true, true) => format!("{project} ({environment}) is already in maintenance mode."),
-        (false, false) => format!("{project} ({environment}) is no longer in maintenance mode."),
-        (false, true) => format!("{project} ({environment}) is not in maintenance mode."),
-    })?;
+    let state = match (is_enabled, no_change) {
+        (true, false) => "in maintenance mode: every new request gets a 503 response",
+        (true, true) => "already in maintenance mode",
+        (false, false) => "no longer in maintenance mode",
+        (false, true) => "not in maintenance mode",
+    };
+    console.screen.print(&format!("{project} ({environment}) is {state}."))?;
     if let Some(proto::Maintenance { message, retry_after_s }) = result {
         let message =
             if message.is_empty() { "none".to_owned() } else { format!("\"{}\"", escape(&message)) };

@@ -5,7 +5,7 @@ use temps_wire::client::Api;
 use temps_wire::proto::{AdoptVolumeRequest, EnvironmentVolumes, ListVolumesResponse};
 use temps_wire::wording::volumes as wording;
 
-use super::{Console, fetch_with_kept, parse_id, task, view};
+use super::{Console, fetch, parse_id, task, view};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
 use crate::settings::{ConfirmArgs, Owner};
@@ -42,7 +42,7 @@ struct Source<'a> {
 
 pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, Failure> {
     let (client, id) = (console.client()?, args.volume);
-    let list = fetch_with_kept(&client, "", "").await?;
+    let list = fetch(&client, "", "").await?;
     let source = find(&list, id).ok_or_else(|| {
         Failure::other(format!("there is no kept volume v{id}")).help("see  temps volumes list")
     })?;
@@ -73,8 +73,7 @@ pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, 
     };
     let question =
         format!("Restart {} with {}? {effect}", view::subject(&target), escape(&source.description));
-    let mode = console.settings.confirm_mode(args.consent);
-    console.screen.confirm(&question, mode)?;
+    console.confirm(&question, args.consent)?;
     let request = AdoptVolumeRequest {
         project: project.to_owned(),
         environment: args.into.as_ref().map(|_| environment.to_owned()).unwrap_or_default(),

@@ -25,14 +25,9 @@ pub struct RotateArgs {
     consent: ConfirmArgs,
 }
 
-pub(super) async fn show(console: &mut Console, id: Option<u64>) -> Result<(), Failure> {
+pub(super) async fn show(console: &mut Console, id: Option<u64>) -> Result<Code, Failure> {
     let password = console.client()?.send(&ShowVolumeKeyRequest { id }, Api::show_volume_key).await?.password;
-    if console.screen.is_json() {
-        console.screen.print_json(&json!({ "password": password }))?;
-    } else {
-        console.screen.print(&password)?;
-    }
-    Ok(())
+    console.print_result(&json!({ "password": password }), &password)
 }
 
 pub(super) async fn rotate(console: &mut Console, args: RotateArgs) -> Result<Code, Failure> {
@@ -41,8 +36,7 @@ pub(super) async fn rotate(console: &mut Console, args: RotateArgs) -> Result<Co
         return report(console, &client.send(&VolumeKeyStatusRequest {}, Api::get_volume_key_status).await?);
     }
     let question = "Change the password of all backups of volumes? The current one will no longer open them.";
-    let mode = console.settings.confirm_mode(args.consent);
-    console.screen.confirm(question, mode)?;
+    console.confirm(question, args.consent)?;
     let id = client.send(&RotateVolumeKeyRequest {}, Api::rotate_volume_key).await?.id;
     console.screen.note("The backups are not encrypted again. If the password has leaked, also replace the keys of their buckets.");
     tokio::select! {
@@ -66,21 +60,15 @@ async fn await_attempts(client: &Client, id: u64) -> Result<VolumeKeyStatus, Fai
 }
 
 fn report(console: &mut Console, VolumeKeyStatus { id, pending }: &VolumeKeyStatus) -> Result<Code, Failure> {
-    if console.screen.is_json() {
-        let pending: Vec<_> =
-            pending.iter().map(|p| json!({ "place": p.place, "problem": p.problem })).collect();
-        console.screen.print_json(&json!({ "id": id, "pending": pending }))?;
-    } else if *id == 0 {
-        console.screen.print("The password has never been changed.")?;
+    let text = if *id == 0 {
+        "The password has never been changed.".to_owned()
     } else if pending.is_empty() {
-        console.screen.print(&format!(
-            "All backups of volumes have the password with the ID {id}. Print it with  temps volumes key"
-        ))?;
+        format!("All backups of volumes have the password with the ID {id}. Print it with  temps volumes key")
     } else {
-        for place in pending {
-            console.screen.print(&escape(&wording::pending_key(place)))?;
-        }
-    }
+        pending.iter().map(|place| escape(&wording::pending_key(place))).collect::<Vec<_>>().join("\n")
+    };
+    let places: Vec<_> = pending.iter().map(|p| json!({ "place": p.place, "problem": p.problem })).collect();
+    console.print_result(&json!({ "id": id, "pending": places }), &text)?;
     match pending.is_empty() {
         true => Ok(Code::Success),
         false => Err(Failure::other("the new password has not reached all backups yet").help(HINT)),

@@ -38,14 +38,8 @@ pub(super) async fn follow(
     let flags = escape(&format!("-p {} -e {}", set.project, set.environment));
     let hint = format!("The work continues. Follow it with  temps volumes show {flags}");
     if detach {
-        if console.screen.is_json() {
-            console.screen.print_json(
-                &json!({ "project": set.project, "environment": set.environment, "task": { "id": id } }),
-            )?;
-        } else {
-            console.screen.print(&hint)?;
-        }
-        return Ok(Code::Success);
+        let value = json!({ "project": set.project, "environment": set.environment, "task": { "id": id } });
+        return console.print_result(&value, &hint);
     }
     let task = tokio::select! {
         () = wait_for_interrupt() => None,
@@ -94,7 +88,7 @@ async fn await_end(console: &mut Console, set: &EnvironmentVolumes, id: u64) -> 
     let client = console.client()?;
     let mut printed_detail = String::new();
     loop {
-        let sets = fetch(&client, &set.project, &set.environment).await?;
+        let sets = fetch(&client, &set.project, &set.environment).await?.environments;
         let mut tasks = sets.iter().flat_map(|set| &set.tasks);
         match tasks.clone().find(|task| task.id == id) {
             Some(task) if task.ended_ms.is_some() => return Ok(task.clone()),

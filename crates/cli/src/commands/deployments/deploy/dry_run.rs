@@ -13,6 +13,7 @@ use temps_project::build_plan::{AvailableRuntimes, BuildPlan};
 use temps_project::file::FileView;
 use temps_project::{Decision, DetectedProject};
 use temps_schedule::Schedule;
+use temps_wire::client::Api;
 
 use super::{Console, DeployArgs, DeployJob, plan};
 use crate::exit::{Code, Failure};
@@ -33,10 +34,11 @@ pub(super) async fn run(
         Some(reference) => describe_image(console, reference).await?,
         None => describe_directory(console, job).await?,
     };
-    let plan = match &summary.source {
-        Some(source) => plan::fetch(console, job, source).await.map(Some),
-        None => Ok(None),
-    };
+    let plan: Result<_, Failure> = async {
+        let Some(source) = &summary.source else { return Ok(None) };
+        Ok(Some(console.client()?.send(&job.request(source), Api::preview_deployment).await?))
+    }
+    .await;
     let (plan, refusal) = match plan {
         Ok(plan) => (plan, None),
         // Fail the dry run, because a real deployment would fail with this error too.

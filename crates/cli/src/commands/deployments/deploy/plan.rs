@@ -1,26 +1,11 @@
-//! Fetches and renders the rollout plan for a dry run.
+//! Renders the rollout plan for a dry run.
 
 use serde_json::{Value, json};
-use temps_core::model::Source;
 use temps_core::text;
-use temps_wire::client::Api;
 use temps_wire::proto::{DeploymentPreview, PreviewStep, ProcessPreview};
 
-use super::{Console, DeployJob};
-use crate::exit::Failure;
 use crate::json;
 use crate::screen::escape;
-
-pub(super) async fn fetch(
-    console: &Console,
-    job: &DeployJob,
-    source: &Source,
-) -> Result<DeploymentPreview, Failure> {
-    let request = job.request(source);
-    let client = console.client()?;
-    let response = client.send(&request, Api::preview_deployment);
-    Ok(response.await?)
-}
 
 pub(super) fn to_json(plan: &DeploymentPreview) -> Value {
     let step_json = |s: &PreviewStep| json!({ "ready": s.ready, "keep_old": s.keep_old, "weight": s.weight, "hold_ms": s.hold_ms });

@@ -9,8 +9,9 @@ use temps_wire::client::Api;
 use temps_wire::proto::add_notification_request::Receiver;
 use temps_wire::proto::{AddNotificationRequest, EmailReceiver, SlackReceiver, WebhookReceiver};
 
+use crate::commands::projects::secrets::read_secret_bytes;
 use crate::commands::routing::domains;
-use crate::commands::{Console, SecretArg};
+use crate::commands::{Console, SecretArg, value_name};
 use crate::exit::{Code, Failure};
 use crate::json::text_or_null;
 use crate::screen::escape;
@@ -102,16 +103,6 @@ enum ChannelKind {
     Webhook,
 }
 
-impl ChannelKind {
-    fn as_str(self) -> &'static str {
-        match self {
-            ChannelKind::Slack => "slack",
-            ChannelKind::Email => "email",
-            ChannelKind::Webhook => "webhook",
-        }
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum SmtpSecurity {
     /// Upgrade to TLS before authenticating and sending
@@ -155,13 +146,7 @@ pub(super) async fn run(console: &mut Console, args: AddArgs) -> Result<Code, Fa
         ChannelKind::Email => Receiver::Email(EmailReceiver {
             host: require_flag("--smtp-host", args.smtp_host)?,
             port: args.smtp_port.map(u32::from).unwrap_or_default(),
-            security: match args.smtp_security {
-                Some(SmtpSecurity::Starttls) => "starttls",
-                Some(SmtpSecurity::Tls) => "tls",
-                Some(SmtpSecurity::None) => "none",
-                None => "",
-            }
-            .to_owned(),
+            security: args.smtp_security.map(value_name).unwrap_or_default(),
             user: args.smtp_user.unwrap_or_default(),
             password: password.unwrap_or_default(),
             from: require_flag("--from", args.from)?,
@@ -184,8 +169,7 @@ pub(super) async fn run(console: &mut Console, args: AddArgs) -> Result<Code, Fa
     let new_secret = console.client()?.send(&request, Api::add_notification).await?.signing_secret;
     let name = &request.name;
     if console.screen.is_json() {
-        let value =
-            json!({ "name": name, "type": args.kind.as_str(), "signing_secret": text_or_null(&new_secret) });
+        let value = json!({ "name": name, "type": value_name(args.kind), "signing_secret": text_or_null(&new_secret) });
         console.screen.print_json(&value)?;
         return Ok(Code::Success);
     }
@@ -221,7 +205,7 @@ fn validate_flags(args: &AddArgs) -> Result<(), Failure> {
     };
     match disallowed_flags.into_iter().flatten().find(|(_, is_set)| *is_set) {
         Some((flag, _)) => {
-            Err(Failure::usage(format!("{flag} cannot be used with --type {}", args.kind.as_str())))
+            Err(Failure::usage(format!("{flag} cannot be used with --type {}", value_name(args.kind))))
         }
         None => Ok(()),
     }
@@ -254,17 +238,10 @@ impl SecretReader<'_> {
             return Ok(Some(secret));
         }
         let Some(file) = file else { return Ok(None) };
-        let bytes = if file.as_os_str() == "-" {
-            if std::mem::replace(&mut self.stdin_consumed, true) {
-                return Err(Failure::usage("only one secret can be read from stdin"));
-            }
-            self.console.screen.read_input()?
-        } else {
-            let path = self.console.cwd.join(file);
-            std::fs::read(&path)
-                .map_err(|e| Failure::usage(format!("cannot read {}: {e}", path.display())))?
-        };
-        let secret = text_file::decode_value(bytes)
+        if file.as_os_str() == "-" && std::mem::replace(&mut self.stdin_consumed, true) {
+            return Err(Failure::usage("only one secret can be read from stdin"));
+        }
+        let secret = text_file::decode_value(read_secret_bytes(self.console, Some(file))?)
             .map_err(|_| Failure::usage(format!("the file passed to {flag}-file is not valid UTF-8")))?;
         let secret = secret.trim_end_matches(['\r', '\n']).to_owned();
         if secret.is_empty() {

@@ -36,8 +36,7 @@ pub(super) async fn run(console: &mut Console, args: DomainArgs) -> Result<Code,
             "Links and webhooks that use a default address under {} will stop working, and health checks switch to the new addresses. Forget that domain?",
             escape(&name)
         );
-        let mode = console.settings.confirm_mode(args.consent);
-        console.screen.confirm(&question, mode)?;
+        console.confirm(&question, args.consent)?;
         client.send(&ClusterDomainName { name }, Api::forget_cluster_domain).await?;
     }
     let ClusterDomain { domain, former } =

@@ -114,10 +114,7 @@ async fn add(console: &mut Console, args: AddArgs) -> Result<Code, Failure> {
         return plan::print(console, &nodes, &packages.version, "join", &[]);
     }
     if model.is_none() {
-        console.screen.confirm(
-            "Add the nodes with the default settings?",
-            console.settings.confirm_mode(args.consent),
-        )?;
+        console.confirm("Add the nodes with the default settings?", args.consent)?;
     }
 
     let model = model.as_ref().map(|model| &model.machine);
@@ -158,7 +155,7 @@ async fn find_model(
 
 async fn open_model(console: &mut Console, target: Target, token: &ApiToken) -> Result<Model, Failure> {
     let machine = Machine::inspect(console, target).await?;
-    let (api, _, status) = NodeApi::identify_with_status(&machine, token).await?;
+    let (api, _, status) = NodeApi::identify(&machine, token).await?;
     if !status.quorum {
         return Err(machine.ssh.failure("its node has no quorum; see `temps doctor`"));
     }

@@ -44,14 +44,9 @@ impl NodeApi {
         Ok(Self { client: Client::new(endpoints.clone(), token), endpoints, _tunnel: tunnel })
     }
 
-    /// Connects to `machine`, and returns the node that runs on it. Fails if that node is not in the cluster
-    /// that issued `token`.
-    pub(super) async fn identify(machine: &Machine, token: &ApiToken) -> Result<(Self, Node), Failure> {
-        Self::identify_with_status(machine, token).await.map(|(api, node, _)| (api, node))
-    }
-
-    /// Like [`Self::identify`], but also returns the cluster's status as that node sees it.
-    pub(super) async fn identify_with_status(
+    /// Connects to `machine`, and returns the node that runs on it with its view of the cluster's status. Fails if
+    /// that node is not in the cluster that issued `token`.
+    pub(super) async fn identify(
         machine: &Machine,
         token: &ApiToken,
     ) -> Result<(Self, Node, ClusterStatusResponse), Failure> {

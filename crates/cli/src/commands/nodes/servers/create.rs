@@ -148,7 +148,7 @@ async fn create(console: &mut Console, args: &CreateArgs, setup: &Setup) -> Resu
     };
     ssh.run(&["start_server"]).await?;
     let token = read_admin_token(&first.machine).await?;
-    let (api, _) = NodeApi::identify(&first.machine, &token).await?;
+    let (api, ..) = NodeApi::identify(&first.machine, &token).await?;
     console.use_client(api.client.clone());
     log_in(console, args, nodes, &token)?;
     install::wait_until_ready(first, &api.client, &token).await?;

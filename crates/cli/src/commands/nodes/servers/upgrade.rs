@@ -101,7 +101,7 @@ async fn upgrade(console: &mut Console, args: UpgradeArgs) -> Result<Code, Failu
     if args.common.dry_run {
         return console.print_result(&result, &format!("{plan}.\nThis was a dry run; nothing was changed."));
     }
-    console.screen.confirm(&format!("{plan}?"), console.settings.confirm_mode(args.consent))?;
+    console.confirm(&format!("{plan}?"), args.consent)?;
 
     lock.check()?;
     save_signer(console, &packages, &members).await?;

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use temps_deploy::connection::or_empty;
 use temps_deploy::runtimes;
 use temps_project::Directory;
 use temps_project::build_plan::AvailableRuntimes;
 use temps_project::needs::{KeyFormat, Remedy};
-use temps_wire::client::{Api, Client, ClientError};
+use temps_wire::client::{Api, Client};
 use temps_wire::proto::{
     CreateDatabaseRequest, DatabaseLink, DatabaseOptions, NewSecret, SetSecretsRequest, StatusRequest,
 };
@@ -131,11 +132,7 @@ pub(super) async fn run(
 async fn check_is_new(client: &Client, application: Application<'_>) -> Result<(), Failure> {
     let Application { project, environment } = application;
     let request = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };
-    let environments = match client.send(&request, Api::status).await {
-        Ok(response) => response.environments,
-        Err(ClientError::NotFound { .. }) => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
+    let environments = or_empty(client.send(&request, Api::status).await)?.environments;
     if environments.iter().all(|status| status.release.is_none()) {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{JobRequest, JobRun, LogLine, LogsRequest};
 use temps_wire::states::LogStream;
 
-use super::{fetch_job, unknown_job};
+use super::fetch_job;
 use crate::commands::monitoring::logs::print_line;
 use crate::exit::Failure;
 use crate::screen::{Screen, escape};
@@ -166,7 +166,7 @@ async fn poll_run(client: &Client, job: &JobRequest, number: u64) -> Result<JobR
 }
 
 async fn fetch_run(client: &Client, request: &JobRequest, number: Option<u64>) -> Result<JobRun, Failure> {
-    let runs = fetch_job(client, request).await?.ok_or_else(|| unknown_job(request))?.runs;
+    let runs = fetch_job(client, request).await?.runs;
     let run =
         runs.into_iter().find(|run| number.map_or(run.instance.is_some(), |number| run.number == number));
     let job = &request.job;

@@ -166,7 +166,7 @@ async fn find_members(
                 lock.extend(&ssh, &login).await?;
             }
             let machine = Machine::inspect_connected(ssh, &login).await?;
-            let (api, node) = match NodeApi::identify(&machine, &token).await {
+            let (api, node, _) = match NodeApi::identify(&machine, &token).await {
                 Err(failure) if machine.temps.is_upgrade_pending => Err(failure.help(REVERT_ADVICE)),
                 result => result,
             }?;
