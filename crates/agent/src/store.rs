@@ -36,7 +36,9 @@ pub(crate) use chunking::{BLOCK_BYTES, content_bytes};
 pub use fetch::Fetch;
 pub(crate) use hash::{HashingReader, hash_file, hash_reader};
 pub use manifest::list_chunks;
-pub(crate) use manifest::{ChunkRef, Entry, EntryKind, Manifest, blob_digest, blob_name, is_image_id};
+pub(crate) use manifest::{
+    ChunkRef, Entry, EntryKind, Manifest, blob_digest, blob_name, is_image_id, resolve_depth,
+};
 pub(crate) use pin::ChunkPin;
 pub(crate) use space::DiskSpace;
 pub(crate) use space::check as check_space;

@@ -311,14 +311,8 @@ fn is_truncated(error: &hyper::Error) -> bool {
 }
 
 fn has_cause(error: &hyper::Error, kind: io::ErrorKind) -> bool {
-    let mut cause = std::error::Error::source(error);
-    while let Some(inner) = cause {
-        if inner.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == kind) {
-            return true;
-        }
-        cause = inner.source();
-    }
-    false
+    std::iter::successors(std::error::Error::source(error), |cause| cause.source())
+        .any(|cause| cause.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == kind))
 }
 
 /// Returns the health check message for a refused connection.

@@ -11,6 +11,7 @@ use std::path::Path;
 use super::chunk_id::ChunkId;
 use super::manifest::ImageParts;
 use super::{CHUNKS_DIR, IMAGES_DIR, PARTIAL_CHUNKS_DIR, PARTIAL_DIR};
+use crate::files::remove_file;
 
 #[derive(Debug)]
 pub(super) enum StoredArtifact {
@@ -252,13 +253,5 @@ impl Index {
         ChunkId::parse(digest)
             .and_then(|chunk| self.chunks.get(&chunk))
             .is_some_and(|state| state.ref_count > 0)
-    }
-}
-
-/// Removes a file, ignoring `NotFound`.
-fn remove_file(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
     }
 }

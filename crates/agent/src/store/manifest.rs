@@ -271,7 +271,7 @@ impl Entry {
 
 /// Returns the depth below the root that `path` resolves to when it starts at `depth`. Returns `None` if the
 /// path is absolute or escapes the root.
-fn resolve_depth(path: &Path, mut depth: usize) -> Option<usize> {
+pub(crate) fn resolve_depth(path: &Path, mut depth: usize) -> Option<usize> {
     let mut has_descended = false;
     for component in path.components() {
         match component {

@@ -13,6 +13,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use super::{CheckResult, USER_AGENT};
+use crate::http_client;
 
 const HEALTH_CHECK_PATH: &str = "/grpc.health.v1.Health/Check";
 const CONTENT_TYPE: &str = "application/grpc";
@@ -38,12 +39,7 @@ pub(super) async fn check(address: SocketAddr, host: &str) -> Option<CheckResult
     let stream = TcpStream::connect(address).await.ok()?;
     let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.ok()?;
     let response_future = async move { read_response(sender.send_request(request).await.ok()?).await };
-    tokio::pin!(connection, response_future);
-    let (status, message) = tokio::select! {
-        biased;
-        response = &mut response_future => response,
-        _ = &mut connection => response_future.await,
-    }?;
+    let (status, message) = http_client::drive(connection, response_future).await?;
     Some(evaluate_response(&status, &message))
 }
 

@@ -58,6 +58,11 @@ pub(super) struct ResourceOwner {
 }
 
 impl ResourceOwner {
+    /// Returns the label filters that select this node's containers.
+    pub(super) fn label_filters(&self) -> [String; 2] {
+        [format!("{CLUSTER_LABEL}={}", self.cluster), format!("{NODE_LABEL}={}", self.node)]
+    }
+
     pub(super) fn container_name(&self, instance: InstanceId) -> String {
         format!("temps-{}-{instance}", self.cluster)
     }
@@ -135,7 +140,7 @@ impl Container {
         name: &str,
         timeout: Duration,
     ) -> Result<Option<Self>, EngineError> {
-        match engine.call(timeout, |docker| async move { docker.inspect_container(name, None).await }).await {
+        match engine.inspect_container(name, timeout).await {
             Ok(info) => Ok(Some(Self::from_inspect(owner, info))),
             Err(EngineError::NotFound(_)) => Ok(None),
             Err(error) => Err(error),

@@ -6,11 +6,12 @@
 
 pub(super) mod advice;
 mod api_version;
+mod containers;
 pub(super) mod limitation;
 mod raw_call;
 pub(super) mod watch;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,9 +21,7 @@ use std::time::{Duration, SystemTime};
 use bollard::Docker;
 use bollard::errors::Error as BollardError;
 use bollard::models::SystemInfo;
-use bollard::query_parameters::{
-    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder,
-};
+use bollard::query_parameters::{RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use temps_core::text::docker::DockerMessage;
@@ -57,8 +56,16 @@ pub enum EngineError {
 }
 
 impl EngineError {
-    pub(super) fn is_unavailable(&self) -> bool {
+    pub(crate) fn is_unavailable(&self) -> bool {
         matches!(self, EngineError::Unavailable { .. })
+    }
+
+    /// Returns the engine's own words, if it has responded.
+    pub(crate) fn into_reason(self) -> String {
+        match self {
+            Self::NotFound(reason) | Self::Conflict(reason) | Self::Refused(reason) => reason,
+            Self::Unavailable { .. } => self.to_string(),
+        }
     }
 }
 
@@ -224,11 +231,8 @@ impl Engine {
     /// Fails if the engine is unavailable.
     pub async fn find_cluster_label(&self, cluster: &str) -> Result<Option<String>, EngineError> {
         let label = format!("{CLUSTER_LABEL}={cluster}");
-        let filters = HashMap::from([("label", vec![label.as_str()])]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let request =
-            self.call(SLOW_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await });
-        Ok((!request.await?.is_empty()).then_some(label))
+        let containers = self.list_containers(std::slice::from_ref(&label), SLOW_TIMEOUT).await?;
+        Ok((!containers.is_empty()).then_some(label))
     }
 
     /// Records the start of an outage and drops the client, so that the API version is renegotiated.
@@ -302,7 +306,7 @@ impl Engine {
         self.unavailable_error(format!("timed out after {} s", timeout.as_secs()))
     }
 
-    pub(super) fn unavailable_error(&self, reason: String) -> EngineError {
+    pub(crate) fn unavailable_error(&self, reason: String) -> EngineError {
         EngineError::Unavailable { socket: self.socket.to_string_lossy().into_owned(), reason }
     }
 }

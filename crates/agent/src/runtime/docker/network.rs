@@ -14,7 +14,7 @@ mod subnet;
 use std::collections::HashMap;
 
 use bollard::models::{ContainerSummary, Mount, Network};
-use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder};
+use bollard::query_parameters::ListNetworksOptionsBuilder;
 use ipnet::Ipv4Net;
 use temps_core::databases::SOCKET_MOUNT;
 use temps_core::model::{InjectedFiles, Redacted};
@@ -23,9 +23,7 @@ use temps_core::recovery;
 
 pub use self::subnet::AddressRange;
 use super::DockerRuntime;
-use super::container::{
-    CLUSTER_LABEL, ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE_LABEL, PROJECT_LABEL, ResourceOwner,
-};
+use super::container::{ENVIRONMENT_LABEL, HOST_NAME_LABEL, PROJECT_LABEL, ResourceOwner};
 use super::defaults::{project_labels, read_only_mount};
 use super::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
 use crate::host::open_files::FileLimits;
@@ -202,16 +200,8 @@ async fn unused_name_containers(
     names: EnvNames<'_>,
 ) -> Option<Vec<ContainerSummary>> {
     let (project, environment) = names;
-    let label_filters = [
-        format!("{CLUSTER_LABEL}={}", owner.cluster),
-        format!("{NODE_LABEL}={}", owner.node),
-        format!("{PROJECT_LABEL}={project}"),
-        format!("{ENVIRONMENT_LABEL}={environment}"),
-    ];
-    let filters = HashMap::from([("label", label_filters.to_vec())]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let containers =
-        engine.call(QUICK_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await }).await;
+    let tenant = [format!("{PROJECT_LABEL}={project}"), format!("{ENVIRONMENT_LABEL}={environment}")];
+    let containers = engine.list_containers(&[owner.label_filters(), tenant].concat(), QUICK_TIMEOUT).await;
     let is_name_container = |container: &ContainerSummary| {
         container.labels.as_ref().is_some_and(|labels| labels.contains_key(HOST_NAME_LABEL))
     };

@@ -16,7 +16,7 @@ use crate::compression::decompress;
 use crate::files;
 use crate::keyed_lock::KeyedLock;
 use crate::runtime::StartError;
-use crate::store::HashingReader;
+use crate::store::{HashingReader, resolve_depth};
 
 const MAX_ENTRIES: u64 = 1_000_000;
 /// Maximum total size of the unpacked content.
@@ -223,7 +223,7 @@ fn extract_entry(
             if !link_stays_in_bundle(parent, &link) {
                 return Err(entry_error("links outside of the bundle"));
             }
-            remove_existing(&target)?;
+            files::remove_file(&target)?;
             std::os::unix::fs::symlink(&link, &target)?;
         }
         EntryType::Link => {
@@ -234,7 +234,7 @@ fn extract_entry(
             if !is_file {
                 return Err(entry_error("is a hard link whose target is not a regular file in the bundle"));
             }
-            remove_existing(&target)?;
+            files::remove_file(&target)?;
             fs::hard_link(root.join(&link_target), &target)?;
         }
         _ => return Err(entry_error("is not a file, directory or link")),
@@ -259,17 +259,7 @@ fn normalize(path: &Path) -> Option<PathBuf> {
 /// path contains no symlinks. `..` is allowed only at the start of the target, so no intermediate symlink can
 /// lead outside.
 fn link_stays_in_bundle(parent: &Path, link: &Path) -> bool {
-    let mut depth = parent.components().count();
-    let mut has_descended = false;
-    for component in link.components() {
-        match component {
-            Component::CurDir => {}
-            Component::Normal(_) => has_descended = true,
-            Component::ParentDir if !has_descended && depth > 0 => depth -= 1,
-            Component::ParentDir | Component::RootDir | Component::Prefix(_) => return false,
-        }
-    }
-    true
+    resolve_depth(link, parent.components().count()).is_some()
 }
 
 fn is_reached_without_links(root: &Path, path: &Path) -> bool {
@@ -298,16 +288,8 @@ fn make_dirs(root: &Path, path: &Path, dirs: &mut Vec<PathBuf>) -> io::Result<()
     Ok(())
 }
 
-/// Removes an existing file: as usual with tar, a later entry replaces an earlier one of the same name.
-fn remove_existing(target: &Path) -> io::Result<()> {
-    match fs::remove_file(target) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
-}
-
 fn write_file(entry: &mut Entry<'_, impl Read>, target: &Path) -> Result<(), StartError> {
-    remove_existing(target)?;
+    files::remove_file(target)?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(target)?;
     io::copy(entry, &mut file)?;
     let mode = entry.header().mode().unwrap_or(0o644);

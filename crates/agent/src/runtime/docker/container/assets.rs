@@ -4,13 +4,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bollard::query_parameters::DownloadFromContainerOptionsBuilder;
-use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
 use temps_core::text::docker::DockerMessage;
-use tokio::sync::mpsc;
 
 use crate::runtime::Asset;
 use crate::runtime::docker::engine::{Engine, QUICK_TIMEOUT};
+use crate::stream;
 
 /// See [`crate::runtime::Runtime::assets`].
 pub(in crate::runtime::docker) async fn list(
@@ -18,9 +17,7 @@ pub(in crate::runtime::docker) async fn list(
     container: &str,
     directory: Option<&str>,
 ) -> io::Result<Vec<Asset>> {
-    let container_info = engine
-        .call(QUICK_TIMEOUT, |docker| async move { docker.inspect_container(container, None).await })
-        .await?;
+    let container_info = engine.inspect_container(container, QUICK_TIMEOUT).await?;
     let working_dir = container_info.config.and_then(|config| config.working_dir).unwrap_or_default();
     let directory: PathBuf =
         Path::new("/").join(working_dir).join(directory.unwrap_or("/")).components().collect();
@@ -34,35 +31,24 @@ pub(in crate::runtime::docker) async fn list(
     let needs_export = directory.parent().is_none()
         || mount_paths.iter().any(|mount| Path::new(mount).starts_with(&directory));
     let docker = engine.docker().await?;
-    let (mut chunks, prefix) = if needs_export {
+    let (chunks, prefix) = if needs_export {
         (docker.export_container(container).boxed(), directory.components().skip(1).collect())
     } else {
         let options = DownloadFromContainerOptionsBuilder::new().path(&directory.to_string_lossy()).build();
         let name = PathBuf::from(directory.file_name().unwrap_or_default());
         (docker.download_from_container(container, Some(options)).boxed(), name)
     };
-    let (sender, receiver) = mpsc::channel(4);
-    let parser_task = tokio::task::spawn_blocking(move || {
-        read_assets(ChunkReader { receiver, current_chunk: Bytes::new() }, &prefix)
-    });
-    while let Some(chunk) = chunks.next().await {
-        let chunk = match chunk {
-            Ok(chunk) => chunk,
-            // The path does not exist, or one of its parents is a file.
-            Err(bollard::errors::Error::DockerResponseServerError { status_code, message })
-                if status_code == 404 || DockerMessage::NotADirectory.matches(&message) =>
-            {
-                break;
-            }
-            Err(error) => return Err(io::Error::other(error)),
-        };
-        if sender.send(chunk).await.is_err() {
-            break;
+    let mut assets = match stream::consume(chunks, move |tar| read_assets(tar, &prefix)).await {
+        Ok(assets) => assets?,
+        // The path does not exist, or one of its parents is a file.
+        Err(bollard::errors::Error::DockerResponseServerError { status_code, message })
+            if status_code == 404 || DockerMessage::NotADirectory.matches(&message) =>
+        {
+            Vec::new()
         }
-    }
-    drop(sender);
+        Err(error) => return Err(io::Error::other(error)),
+    };
     // Omit files of the container image that a volume mount hides.
-    let mut assets = parser_task.await??;
     assets.retain(|asset| !mount_paths.iter().any(|mount| directory.join(&asset.path).starts_with(mount)));
     Ok(assets)
 }
@@ -87,20 +73,4 @@ fn read_assets(tar: impl Read, prefix: &Path) -> io::Result<Vec<Asset>> {
         }
     }
     Ok(assets)
-}
-
-/// A blocking reader over chunks that an async task sends.
-struct ChunkReader {
-    receiver: mpsc::Receiver<Bytes>,
-    current_chunk: Bytes,
-}
-
-impl Read for ChunkReader {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        while self.current_chunk.is_empty() {
-            let Some(next_chunk) = self.receiver.blocking_recv() else { return Ok(0) };
-            self.current_chunk = next_chunk;
-        }
-        (&mut self.current_chunk).reader().read(buf)
-    }
 }

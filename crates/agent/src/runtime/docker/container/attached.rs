@@ -36,10 +36,7 @@ impl AttachedContainer {
         host_config.network_mode = Some("none".to_owned());
         let engine = &runtime.engine;
         runtime.images.ensure_empty(EMPTY_IMAGE).await?;
-        let id = engine
-            .call(SLOW_TIMEOUT, |docker| async move { docker.create_container(None, body).await })
-            .await?
-            .id;
+        let id = engine.create_container(None, body).await?;
         let result = Self::attach_and_start(engine, &id).await;
         if result.is_err() {
             // Ignore errors, because the engine may already be removing the container.
@@ -57,7 +54,7 @@ impl AttachedContainer {
         let output: Pin<Box<dyn AsyncBufRead + Send>> = Box::pin(StreamReader::new(
             streams.output.map_ok(LogOutput::into_bytes).map_err(io::Error::other),
         ));
-        engine.call(SLOW_TIMEOUT, |docker| async move { docker.start_container(id, None).await }).await?;
+        engine.start_container(id).await?;
         Ok(Self { input: streams.input, output: output.lines() })
     }
 

@@ -3,7 +3,6 @@
 //! The engine handles log rotation. If an engine restart interrupts a stream, reading resumes where it
 //! stopped.
 
-use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -65,14 +64,8 @@ pub(in crate::runtime::docker) async fn tail(engine: &Engine, container: &str) -
         Ok(frames) => frames,
         Err(error) => return vec![read_failure_line(error)],
     };
-    let mut last_lines: VecDeque<String> = VecDeque::new();
-    for line in frames.into_iter().filter_map(parse_frame) {
-        if last_lines.len() == TAIL_LINES {
-            last_lines.pop_front();
-        }
-        last_lines.push_back(to_text(&line.1.bytes));
-    }
-    last_lines.into()
+    let lines: Vec<_> = frames.into_iter().filter_map(parse_frame).collect();
+    lines[lines.len().saturating_sub(TAIL_LINES)..].iter().map(|(_, line)| to_text(&line.bytes)).collect()
 }
 
 /// Copies the log of an exited container. Call this before removing the container, because the engine deletes

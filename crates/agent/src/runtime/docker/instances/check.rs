@@ -11,6 +11,7 @@ use nix::unistd::Pid;
 use temps_core::model::{InstanceId, Millis};
 use temps_core::text;
 
+use super::exec::describe_error;
 use super::liveness::container_process;
 use crate::logs::LastLineBuffer;
 use crate::runtime::docker::DockerRuntime;
@@ -34,11 +35,7 @@ pub(in crate::runtime::docker) async fn check(
         match try_check(runtime, instance, argv.clone(), timeout).await {
             Ok(result) => return result,
             Err(error) if error.is_unavailable() => tokio::time::sleep(RETRY_DELAY).await,
-            Err(EngineError::NotFound(_)) => {
-                return Err("the instance's container no longer exists".to_owned());
-            }
-            Err(EngineError::Conflict(_)) => return Err("the instance is not running".to_owned()),
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(describe_error(error)),
         }
     }
 }
@@ -57,11 +54,7 @@ async fn try_check(
         attach_stderr: Some(true),
         ..ExecConfig::default()
     };
-    let container_name = name.as_str();
-    let created_exec = engine
-        .call(QUICK_TIMEOUT, |docker| async move { docker.create_exec(container_name, config).await })
-        .await?;
-    let id = created_exec.id.as_str();
+    let id = &engine.create_exec(&name, config).await?;
     match tokio::time::timeout(timeout, run_exec(engine, id)).await {
         Ok(result) => result,
         Err(_) => {

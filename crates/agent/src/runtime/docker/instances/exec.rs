@@ -47,7 +47,7 @@ fn term_env_var(terminal: &Terminal) -> String {
     format!("TERM={}", terminal.kind)
 }
 
-fn describe_error(error: EngineError) -> String {
+pub(super) fn describe_error(error: EngineError) -> String {
     match error {
         EngineError::NotFound(_) => "the instance's container no longer exists".to_owned(),
         EngineError::Conflict(_) => "the instance is not running".to_owned(),
@@ -76,11 +76,7 @@ pub(in crate::runtime::docker) async fn run_in_instance(
         ..ExecConfig::default()
     };
     let container_name = runtime.owner.container_name(instance);
-    let container_name = container_name.as_str();
-    let create_request =
-        engine.call(QUICK_TIMEOUT, |docker| async move { docker.create_exec(container_name, config).await });
-    let id = create_request.await.map_err(describe_error)?.id;
-    let id = id.as_str();
+    let id = &engine.create_exec(&container_name, config).await.map_err(describe_error)?;
     let options = StartExecOptions { tty: terminal.is_some(), ..StartExecOptions::default() };
     let start_request =
         engine.call(QUICK_TIMEOUT, |docker| async move { docker.start_exec(id, Some(options)).await });
@@ -201,9 +197,7 @@ async fn create_container(
         attach_stderr: Some(true),
         ..instance_config
     };
-    let create_request =
-        engine.call(SLOW_TIMEOUT, |docker| async move { docker.create_container(None, body).await });
-    let id = create_request.await.map(|response| response.id).map_err(describe_error)?;
+    let id = engine.create_container(None, body).await.map_err(describe_error)?;
     injected_files::upload(engine, &id, &files).await.map_err(describe_error)?;
     Ok(id)
 }
@@ -221,7 +215,7 @@ async fn attach_and_run(
     let attach_request =
         engine.call(QUICK_TIMEOUT, |docker| async move { docker.attach_container(id, Some(options)).await });
     let AttachContainerResults { output: command_output, input: command_input } = attach_request.await?;
-    engine.call(SLOW_TIMEOUT, |docker| async move { docker.start_container(id, None).await }).await?;
+    engine.start_container(id).await?;
     let tty_owner = TtyOwner::Container(id);
     if let Some(size) = size {
         tty_owner.resize(engine, size).await;

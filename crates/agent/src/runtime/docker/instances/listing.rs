@@ -1,17 +1,15 @@
 //! Lists this node's instances from their state directories and their containers.
 
-use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 
 use bollard::models::ContainerSummary;
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::StreamExt;
 use temps_core::model::InstanceId;
 
 use super::state_dir::StateDir;
 use super::{exec, exit};
-use crate::runtime::docker::container::{CLUSTER_LABEL, Container, DIGEST_LABEL, NODE_LABEL, State};
+use crate::runtime::docker::container::{Container, DIGEST_LABEL, State};
 use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT};
 use crate::runtime::docker::{DockerRuntime, is_recorded_incarnation};
 use crate::runtime::{ListedInstance, RunState};
@@ -71,14 +69,7 @@ impl DockerRuntime {
 
     /// Returns the instances that have a container owned by this node.
     async fn list_containers(&self) -> Result<Vec<InstanceId>, EngineError> {
-        let labels =
-            [format!("{CLUSTER_LABEL}={}", self.owner.cluster), format!("{NODE_LABEL}={}", self.owner.node)];
-        let filters = HashMap::from([("label", labels.to_vec())]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let list_request = self
-            .engine
-            .call(QUICK_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await });
-        let summaries = list_request.await?;
+        let summaries = self.engine.list_containers(&self.owner.label_filters(), QUICK_TIMEOUT).await?;
         let instance_of = |container: &ContainerSummary| {
             container
                 .names

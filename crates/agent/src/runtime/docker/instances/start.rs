@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use bollard::models::ImageConfig;
-use bollard::query_parameters::{CreateContainerOptionsBuilder, InspectImageOptions};
+use bollard::query_parameters::InspectImageOptions;
 use temps_core::model::ArtifactKind;
 use temps_core::text::docker::DockerMessage;
 
 use super::state_dir::{InstanceRecord, StateDir};
 use crate::runtime::docker::container::{Container, State, create, injected_files};
-use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
+use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT};
 use crate::runtime::docker::volumes::volume_user;
 use crate::runtime::docker::{DockerRuntime, network};
 use crate::runtime::{InstanceJob, RunInfo, StartError, variables};
@@ -27,9 +27,7 @@ impl From<EngineError> for StartError {
             _ if DockerMessage::DiskFull.matches(&error.to_string()) => {
                 StartError::NoSpace(format!("no space on this node: {error}"))
             }
-            EngineError::NotFound(reason) | EngineError::Conflict(reason) | EngineError::Refused(reason) => {
-                StartError::Failed(reason)
-            }
+            error => StartError::Failed(error.into_reason()),
         }
     }
 }
@@ -127,12 +125,8 @@ async fn create_and_start(
     let files = shared_resources.network.injected_files(task);
     let secrets = runtime.secrets.write(name, &task.files)?;
     let body = create::container_request(&runtime.owner, job, image, shared_resources, &config, secrets);
-    let options = CreateContainerOptionsBuilder::new().name(name).build();
-    let create_request = runtime
-        .engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.create_container(Some(options), body).await });
-    let id = match create_request.await {
-        Ok(response) => response.id,
+    let id = match runtime.engine.create_container(Some(name), body).await {
+        Ok(id) => id,
         Err(error) => return retry_if_transient(error),
     };
     let container_id = id.as_str();
@@ -147,12 +141,8 @@ async fn create_and_start(
         }
     }
     runtime.watch.expect_events(container_id, &["connect", "start"]);
-    let start_request = runtime
-        .engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.start_container(container_id, None).await });
-    match start_request.await {
-        Ok(_) => {}
-        Err(error) => return retry_if_transient(error),
+    if let Err(error) = runtime.engine.start_container(container_id).await {
+        return retry_if_transient(error);
     }
     match Container::find(&runtime.engine, &runtime.owner, &id, QUICK_TIMEOUT).await? {
         Some(container) if container.state != State::Unstarted => {

@@ -89,9 +89,7 @@ async fn find_running_container(
     runtime: &DockerRuntime,
     instance: InstanceId,
 ) -> Result<Option<Container>, EngineError> {
-    let name = runtime.owner.container_name(instance);
-    let container = Container::find(&runtime.engine, &runtime.owner, &name, QUICK_TIMEOUT).await?;
-    Ok(container.filter(|c| c.instance == Some(instance) && c.state == State::Running))
+    Ok(runtime.inspect(instance).await?.filter(|c| c.state == State::Running))
 }
 
 /// Signals a container. Returns `false` if it is not running.
@@ -131,9 +129,8 @@ pub(in crate::runtime::docker) async fn remove(
 ) -> io::Result<()> {
     let name = runtime.owner.container_name(instance);
     let state_dir = runtime.state_dir(instance);
-    let named_container = Container::find(&runtime.engine, &runtime.owner, &name, QUICK_TIMEOUT).await?;
     // Ignore a container that has the expected name but lacks the Temps labels.
-    let Some(container) = named_container.filter(|c| c.instance == Some(instance)) else {
+    let Some(container) = runtime.inspect(instance).await? else {
         runtime.unsaved.forget(instance);
         return state_dir.remove();
     };

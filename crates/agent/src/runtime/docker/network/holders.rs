@@ -11,7 +11,6 @@ use std::time::Duration;
 use bollard::models::{
     ContainerCreateBody, EndpointSettings, HostConfig, NetworkingConfig, RestartPolicy, RestartPolicyNameEnum,
 };
-use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::future::join_all;
 use temps_core::nodes::assignment::InstanceTask;
 use temps_core::routing::links::{EDGE_SOCKET_NAME, HOST_NAME_SUBCOMMAND, marker_file};
@@ -24,7 +23,7 @@ use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::container::own_program::{EMPTY_IMAGE, OwnProgram};
 use crate::runtime::docker::container::{ENVIRONMENT_LABEL, HOST_NAME_LABEL, NODE_LABEL};
 use crate::runtime::docker::defaults::{base_host_config, project_labels, read_only_mount};
-use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
+use crate::runtime::docker::engine::{EngineError, QUICK_TIMEOUT};
 
 /// Path at which the directory with the edge's socket is mounted in the helper container.
 const SOCKET_DIR: &str = "/names";
@@ -101,9 +100,7 @@ async fn ensure_name_container(
     let engine = runtime.engine.as_ref();
     let container_name = runtime.owner.host_name_container(task.instance.environment, name);
     let container_name = container_name.as_str();
-    let request = engine
-        .call(QUICK_TIMEOUT, |docker| async move { docker.inspect_container(container_name, None).await });
-    let is_usable = match request.await {
+    let is_usable = match engine.inspect_container(container_name, QUICK_TIMEOUT).await {
         Ok(info) => {
             let network_mode = info.host_config.and_then(|host| host.network_mode);
             let is_running = info.state.and_then(|state| state.running) == Some(true);
@@ -139,15 +136,8 @@ pub(super) async fn start_holder(
     body: ContainerCreateBody,
 ) -> Result<(), EngineError> {
     runtime.images.ensure_empty(EMPTY_IMAGE).await?;
-    let engine = &runtime.engine;
-    let options = CreateContainerOptionsBuilder::new().name(container_name).build();
-    engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.create_container(Some(options), body).await })
-        .await?;
-    engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.start_container(container_name, None).await })
-        .await
-        .map(drop)
+    runtime.engine.create_container(Some(container_name), body).await?;
+    runtime.engine.start_container(container_name).await
 }
 
 /// Waits until the edge has received the sockets for a host name.

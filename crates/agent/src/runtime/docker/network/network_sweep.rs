@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use bollard::query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder};
+use bollard::query_parameters::ListNetworksOptionsBuilder;
 use temps_core::databases::is_alive;
 use temps_core::model::{ClusterState, InstanceId};
 
@@ -24,10 +24,7 @@ pub(in crate::runtime::docker) async fn sweep(
     let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
     let networks =
         engine.call(SLOW_TIMEOUT, |docker| async move { docker.list_networks(Some(options)).await }).await?;
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let containers = engine
-        .call(SLOW_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await })
-        .await?;
+    let containers = engine.list_containers(&filters["label"], SLOW_TIMEOUT).await?;
     let used: BTreeSet<_> = containers
         .iter()
         .filter_map(|container| container.labels.as_ref())

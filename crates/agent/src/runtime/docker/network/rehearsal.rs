@@ -5,18 +5,15 @@
 //! forwards those connections to the scratch server. The first holder owns the network namespace and its
 //! `/etc/hosts`. The other holders and the release command join that namespace.
 
-use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use temps_core::databases::routing::scratch_name;
 use temps_core::model::InstanceId;
 use temps_core::nodes::assignment::InstanceTask;
 
 use super::holders;
 use crate::runtime::docker::DockerRuntime;
-use crate::runtime::docker::container::{CLUSTER_LABEL, NODE_LABEL};
 use crate::runtime::docker::engine::{EngineError, SLOW_TIMEOUT};
 
 /// Label on a rehearsal's helper container. Its value is the ID of the instance that runs the rehearsal.
@@ -69,16 +66,8 @@ pub(in crate::runtime::docker) async fn remove_networks(
 ) -> Result<(), EngineError> {
     let engine = &runtime.engine;
     let owner = &runtime.owner;
-    let labels = vec![
-        format!("{CLUSTER_LABEL}={}", owner.cluster),
-        format!("{NODE_LABEL}={}", owner.node),
-        REHEARSAL_LABEL.to_owned(),
-    ];
-    let options =
-        ListContainersOptionsBuilder::new().all(true).filters(&HashMap::from([("label", labels)])).build();
-    for container in
-        engine.call(SLOW_TIMEOUT, |docker| async move { docker.list_containers(Some(options)).await }).await?
-    {
+    let labels = [owner.label_filters().as_slice(), &[REHEARSAL_LABEL.to_owned()]].concat();
+    for container in engine.list_containers(&labels, SLOW_TIMEOUT).await? {
         let instance =
             container.labels.and_then(|labels| labels.get(REHEARSAL_LABEL)?.parse().ok()).map(InstanceId);
         let Some(instance) = instance.filter(|instance| has_ended(*instance)) else { continue };

@@ -179,8 +179,7 @@ impl DockerRuntime {
 
     /// Returns whether the container was paused.
     async fn resume_container(&self, id: &str) -> Result<bool, EngineError> {
-        let request =
-            self.engine.call(QUICK_TIMEOUT, |docker| async move { docker.inspect_container(id, None).await });
+        let request = self.engine.inspect_container(id, QUICK_TIMEOUT);
         match request.await.map(|container| container.state.and_then(|state| state.paused)) {
             Ok(Some(true)) => {}
             Ok(_) | Err(EngineError::NotFound(_)) => return Ok(false),

@@ -7,14 +7,13 @@ use std::sync::Arc;
 use bollard::container::LogOutput;
 use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::{ContainerCreateBody, ExecConfig, HostConfig, Mount, MountType};
-use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::StreamExt;
 use temps_core::model::EnvironmentId;
 
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::container::{CLUSTER_LABEL, COMMAND_LABEL, NODE_LABEL};
 use crate::runtime::docker::defaults::base_host_config;
-use crate::runtime::docker::engine::{Engine, EngineError, QUICK_TIMEOUT, SLOW_TIMEOUT};
+use crate::runtime::docker::engine::{Engine, EngineError, SLOW_TIMEOUT};
 use crate::runtime::docker::instances::check;
 
 /// The capabilities that root needs to chroot, to read any file, and to restore a file's owner, mode and
@@ -101,16 +100,9 @@ impl DockerRuntime {
             }),
             ..ContainerCreateBody::default()
         };
-        let create_options =
-            CreateContainerOptionsBuilder::new().name(&self.tool_name(options.environment)).build();
-        let request = self.engine.call(SLOW_TIMEOUT, |docker| async move {
-            docker.create_container(Some(create_options), body).await
-        });
-        let container = request.await?.id;
-        let id = container.as_str();
-        self.engine
-            .call(SLOW_TIMEOUT, |docker| async move { docker.start_container(id, None).await })
-            .await?;
+        let container =
+            self.engine.create_container(Some(&self.tool_name(options.environment)), body).await?;
+        self.engine.start_container(&container).await?;
         Ok(Tool { engine: Arc::clone(&self.engine), container })
     }
 
@@ -142,12 +134,7 @@ impl Tool {
             attach_stderr: Some(true),
             ..ExecConfig::default()
         };
-        let container = self.container.as_str();
-        let exec = self
-            .engine
-            .call(QUICK_TIMEOUT, |docker| async move { docker.create_exec(container, config).await })
-            .await?;
-        let id = exec.id.as_str();
+        let id = &self.engine.create_exec(&self.container, config).await?;
         let request = self.engine.call(SLOW_TIMEOUT, |docker| async move {
             docker.start_exec(id, Some(StartExecOptions::default())).await
         });

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
-use bollard::query_parameters::{CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder};
+use bollard::query_parameters::RemoveContainerOptionsBuilder;
 use temps_core::container_data::layer::{Finding, JOURNAL_SUFFIXES, split};
 use temps_core::container_data::{budget, is_disposable};
 use temps_core::model::{InstanceId, KeptData, ReleaseId, UnsavedData, UnsavedKind, is_one_off_process};
@@ -195,11 +195,7 @@ impl DockerRuntime {
             }),
             ..ContainerCreateBody::default()
         };
-        let options = CreateContainerOptionsBuilder::new().name(name).build();
-        self.engine
-            .call(SLOW_TIMEOUT, |docker| async move { docker.create_container(Some(options), body).await })
-            .await
-            .map(drop)
+        self.engine.create_container(Some(name), body).await.map(drop)
     }
 }
 
