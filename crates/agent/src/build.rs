@@ -40,6 +40,6 @@ pub trait Build: Send + Sync + 'static {
         on_built: OnBuilt<'_>,
     ) -> Result<Artifact, BuildError>;
 
-    /// Removes the build logs and other leftover build data of every deployment that is not in `keep`.
+    /// Removes the build log of every deployment that is not in `keep`, and the pulled images that no release needs.
     async fn prune(&self, keep: &BTreeSet<DeploymentId>);
 }

@@ -9,21 +9,18 @@ mod buildkit;
 mod cache;
 mod context;
 mod dockerfile;
-mod legacy;
 mod log;
 mod nextjs;
 mod resources;
 mod steps;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
-use bollard::errors::Error;
-use parking_lot::Mutex;
 use temps_core::model::{Artifact, BuildOptions, DeploymentId, Millis, NodeId, Redacted, Source};
 use temps_core::nodes::assignment::BuildTask;
 use temps_core::text;
@@ -34,8 +31,7 @@ pub use nextjs::ClusterKeys;
 
 use crate::build::{Build, BuildError, OnBuilt};
 use crate::images::{
-    CLUSTER_LABEL, ExportError, FailedPulls, ImageManager, NODE_LABEL, classify_error, is_unavailable,
-    with_watchdog,
+    CLUSTER_LABEL, ExportError, FailedPulls, ImageManager, NODE_LABEL, classify_error, with_watchdog,
 };
 use crate::mask::SecretMask;
 use crate::runtime::docker::{Advice, DockerRuntime, Engine, EngineError, Limitation};
@@ -45,17 +41,10 @@ use cache::CacheKeys;
 use context::{BuildContext, DockerfileEdit};
 use log::BuildLog;
 
-/// Minimum delay between attempts to remove layers that are still in use.
-const LAYER_REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(600);
-/// The first Docker version that deprecates `POST /session`, which opens a BuildKit session. From this
-/// version on, a build that gets no session fails instead of falling back to the legacy builder. That builder
-/// shares its cache between projects, so the fallback would silently turn off the isolation of builds.
-const DEPRECATES_SESSIONS: u32 = 29;
 /// The node's architecture, as images name it.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 const OUTDATED_BASE_WARNING: &str = "warning: cannot pull a base image; this node's copy may be outdated";
 
-#[derive(Debug)]
 pub struct DockerBuilder {
     engine: Arc<Engine>,
     images: Arc<ImageManager>,
@@ -67,8 +56,6 @@ pub struct DockerBuilder {
     /// The runtime in which to start the limiter container, which sets resource limits on build steps. If
     /// `None`, the steps have no limits.
     limiter_runtime: Option<Arc<DockerRuntime>>,
-    /// For each pruned build, the time of the last attempt to remove its layers.
-    removal_attempts: Mutex<BTreeMap<DeploymentId, Instant>>,
 }
 
 /// Internal build error, before the log tail is attached.
@@ -103,7 +90,6 @@ impl DockerBuilder {
             node,
             keys,
             limiter_runtime: None,
-            removal_attempts: Mutex::default(),
         })
     }
 
@@ -327,53 +313,30 @@ impl DockerBuilder {
         context: BuildContext,
         log: &mut BuildLog,
     ) -> Result<String, BuildFailure> {
-        let context_error = context.archive_error.clone();
-        let logins = self.images.logins().all();
+        let context_error = Arc::clone(&context.archive_error);
+        let logins = self.images.logins();
         let secrets = self.keys.secrets(task, request.options);
-        let credentials = SessionCredentials { logins: logins.clone().unwrap_or_default(), secrets };
         let build_future = async {
-            match Session::open(&self.engine, credentials).await? {
-                Ok(session) => {
-                    buildkit::build(&self.engine, &self.images, &session, request, context, log).await
-                }
-                Err(status) => {
-                    if self.engine.major_version().await >= Some(DEPRECATES_SESSIONS) {
-                        let error = format!(
-                            "the container engine offers no BuildKit session ({status}), without which builds get no secrets and share their cache; let any proxy in front of its socket pass `POST /session`, or upgrade Temps"
-                        );
-                        return Err(Error::DockerStreamError { error });
-                    }
-                    log.write_status(&format!(
-                        "warning: the container engine offers no BuildKit session ({status}); using its legacy builder, which gets no build secrets, has no memory limit, may not support `RUN --mount`, and shares its cache between projects"
-                    ));
-                    self.run_legacy_builder(request, logins, context, log).await
-                }
-            }
+            let session = Session::open(&self.engine, SessionCredentials { logins, secrets }).await?;
+            buildkit::build(&self.engine, &self.images, &session, request, context, log).await
         };
         let result = with_watchdog(&self.engine, build_future).await;
         let error = match result.map_err(transient_failure)? {
             Ok(()) => {
-                return log
-                    .steps
-                    .image()
+                let image = log.steps.image.clone();
+                return image
                     .ok_or_else(|| interrupted_failure("the container engine did not report an image ID"));
             }
             Err(error) => classify_error(&self.engine, error),
         };
-        if let Some(reason) = context_error.message() {
-            return Err(BuildFailure::Failed(reason));
+        if let Some(reason) = context_error.get() {
+            return Err(BuildFailure::Failed(reason.clone()));
         }
         // An engine that is shutting down may fail its builds with an ordinary build error.
-        if is_unavailable(&error) || self.engine.ping().await.is_err() {
+        if error.is_unavailable() || self.engine.ping().await.is_err() {
             return Err(interrupted_failure(&error.to_string()));
         }
-        let reason = match error {
-            EngineError::NotFound(reason) | EngineError::Conflict(reason) | EngineError::Refused(reason) => {
-                reason
-            }
-            unavailable @ EngineError::Unavailable { .. } => unavailable.to_string(),
-        };
-        Err(BuildFailure::Failed(log.steps.describe_error(&reason)))
+        Err(BuildFailure::Failed(log.steps.describe_error(&error.into_reason())))
     }
 
     fn labels(&self, task: &BuildTask) -> HashMap<String, String> {
@@ -430,33 +393,6 @@ impl Build for DockerBuilder {
 
     async fn prune(&self, keep: &BTreeSet<DeploymentId>) {
         self.images.record_cleanup("the removal of pulled images", self.images.remove_pulled_images().await);
-        let result = self.logs.prune(keep);
-        let Some(pruned_builds) = self.images.record_cleanup("the removal of build logs", result) else {
-            return;
-        };
-        let now = Instant::now();
-        let pending_deployments: BTreeSet<_> =
-            pruned_builds.iter().map(|(deployment, _)| *deployment).collect();
-        self.removal_attempts.lock().retain(|deployment, attempted_at| {
-            pending_deployments.contains(deployment) && now - *attempted_at < LAYER_REMOVAL_RETRY_DELAY
-        });
-        for (deployment, attempts) in pruned_builds {
-            if *self.removal_attempts.lock().entry(deployment).or_insert(now) != now {
-                continue;
-            }
-            let mut all_removed = true;
-            for attempt in attempts {
-                let result = self.images.remove_untagged_layers(&attempt.layers, attempt.started_at).await;
-                let Some(remaining_layers) = self.images.record_cleanup("the removal of old builds", result)
-                else {
-                    return;
-                };
-                // Any layers that remain are in use as the base of a newer build.
-                all_removed &= remaining_layers.is_empty();
-            }
-            if all_removed {
-                self.logs.remove_dir(deployment);
-            }
-        }
+        self.images.record_cleanup("the removal of build logs", self.logs.prune(keep));
     }
 }

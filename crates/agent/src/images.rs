@@ -48,17 +48,18 @@ pub use export::ExportError;
 pub use find::{FindError, FoundImage};
 pub(crate) use key::NodeKey;
 pub use login_check::LoginError;
+pub(crate) use logins::DOCKER_HUB_ADDRESS;
 pub(crate) use pull::STALL_TIMEOUT;
 pub(crate) use repair::FailedPulls;
 pub(crate) use tags::{CLUSTER_LABEL, NODE_LABEL, is_internal_image};
 pub use tool_archive::ToolImage;
 pub(crate) use unsynced::WriteGuard;
-pub(crate) use watchdog::{classify_error, is_unavailable, long_timeout_client, with_watchdog};
+pub(crate) use watchdog::{classify_error, with_watchdog};
 
-use self::logins::RegistryLogins;
 use self::method::LargeChanges;
 use self::pulled::PulledImages;
 use self::unsynced::UnsyncedWrites;
+use self::watchdog::long_timeout_client;
 use crate::runtime::StartError;
 use crate::runtime::docker::{Engine, EngineError, ImageSource};
 use crate::store::{InsufficientSpace, Store, check_space};
@@ -95,15 +96,6 @@ pub struct ImageManager {
     untagged_lock: tokio::sync::RwLock<()>,
     /// Read-locked while a preview is being built. Write-locked while pulled images are removed.
     pulled_lock: tokio::sync::RwLock<()>,
-}
-
-impl std::fmt::Debug for ImageManager {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Images")
-            .field("engine", &self.engine)
-            .field("node", &self.node)
-            .finish_non_exhaustive()
-    }
 }
 
 impl ImageManager {
@@ -150,10 +142,6 @@ impl ImageManager {
     /// Repairs the engine's images after a power loss, and trims its build cache. Never returns.
     pub async fn maintain(&self) {
         tokio::join!(self.keep_repaired(), self.keep_build_cache_trimmed());
-    }
-
-    pub(crate) fn logins(&self) -> RegistryLogins {
-        RegistryLogins::new(self.ledger.clone())
     }
 
     pub(crate) fn key(&self) -> &NodeKey {

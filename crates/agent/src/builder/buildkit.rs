@@ -1,6 +1,5 @@
-//! Builds with BuildKit, which is built into the Docker engine, so no other program is needed. BuildKit uses
-//! the same API endpoint as the legacy builder, runs steps in parallel, and supports `RUN --mount`, `COPY
-//! --chmod` and, since Docker 23, heredocs.
+//! Builds with BuildKit, which is built into the Docker engine, so no other program is needed. BuildKit runs
+//! steps in parallel, and supports `RUN --mount`, `COPY --chmod` and, since Docker 23, heredocs.
 
 mod base_layers;
 mod context_server;
@@ -131,7 +130,7 @@ pub(super) async fn build(
             "moby.buildkit.trace" => progress
                 .handle_message(line.aux.as_str().unwrap_or_default(), log)
                 .map_err(|error| Error::DockerStreamError { error })?,
-            "moby.image.id" => log.steps.set_buildkit_image(line.aux["ID"].as_str().unwrap_or_default()),
+            "moby.image.id" => log.steps.set_image(line.aux["ID"].as_str().unwrap_or_default()),
             _ => {}
         }
         Ok(())

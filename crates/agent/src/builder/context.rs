@@ -5,12 +5,11 @@ mod rewrite;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use parking_lot::Mutex;
 use temps_ledger::wall_clock;
 use tokio::sync::mpsc;
 
@@ -26,7 +25,8 @@ const MAX_BUFFERED_CHUNKS: usize = 4;
 /// A build context that is being streamed.
 pub(super) struct BuildContext {
     pub(super) chunks: BoxStream<'static, io::Result<Bytes>>,
-    pub(super) archive_error: ErrorSlot,
+    /// An error that is found while the archive is streamed.
+    pub(super) archive_error: Arc<OnceLock<String>>,
 }
 
 /// Changes that the engine's copy of the Dockerfile gets.
@@ -37,10 +37,6 @@ pub(super) struct DockerfileEdit {
     /// Whether to blank the `# syntax=` directive.
     pub(super) strip_syntax: bool,
 }
-
-/// Shared slot for an error that is found while the archive is streamed.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ErrorSlot(Arc<Mutex<Option<String>>>);
 
 pub(super) enum OpenError {
     /// The content does not match its digest.
@@ -65,11 +61,11 @@ pub(super) async fn open(
         return Err(OpenError::Damaged);
     }
     let (tx, rx) = mpsc::channel(MAX_BUFFERED_CHUNKS);
-    let archive_error = ErrorSlot::default();
-    let error_slot = archive_error.clone();
+    let archive_error = Arc::new(OnceLock::new());
+    let error_slot = Arc::clone(&archive_error);
     tokio::task::spawn_blocking(move || {
         if let Err(error) = unpack(path, edit, &tx) {
-            *error_slot.0.lock() = Some(format!("the source is not a valid build archive: {error}"));
+            error_slot.get_or_init(|| format!("the source is not a valid build archive: {error}"));
             // Fail the stream so that the engine does not treat a truncated archive as complete.
             let _ = tx.blocking_send(Err(error));
         }
@@ -78,12 +74,6 @@ pub(super) async fn open(
         rx.recv().await.map(|chunk| (chunk, rx))
     });
     Ok(BuildContext { chunks: chunks.boxed(), archive_error })
-}
-
-impl ErrorSlot {
-    pub(super) fn message(&self) -> Option<String> {
-        self.0.lock().clone()
-    }
 }
 
 fn unpack(path: PathBuf, edit: DockerfileEdit, tx: &mpsc::Sender<io::Result<Bytes>>) -> io::Result<()> {

@@ -1,42 +1,27 @@
 //! Build logs, with one directory per deployment.
 //!
 //! `log` and its rotated files have the same format as instance logs. `exit.json` marks the log as complete,
-//! and is removed if the deployment is built again. `made.json` lists the layers that the engine created for
-//! the deployment.
+//! and is removed if the deployment is built again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use serde::{Deserialize, Serialize};
 use temps_core::model::DeploymentId;
 use temps_ledger::wall_clock;
 
-use super::steps::StepParser;
-use crate::files::{self, JsonFile};
+use super::steps::Steps;
+use crate::files;
 use crate::logs::{
     LOG_FILES, LineSplitter, LogLine, MAX_FILE_BYTES, RotatedLog, Source, TAIL_LINES, Until, last_lines,
     lines, to_printable,
 };
 use crate::mask::{PendingOutput, SecretMask};
 use crate::supervise::EXIT_FILE;
-
-const LAYERS_FILE: &str = "made.json";
-
-/// Layers created by one build attempt.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct BuiltLayers {
-    /// Start time of the build attempt, in Unix seconds. Older layers were not created by this attempt, even
-    /// if they appear in its output.
-    #[serde(rename = "since")]
-    pub(super) started_at: i64,
-    /// Layer IDs, newest first.
-    pub(super) layers: Vec<String>,
-}
 
 #[derive(Clone, Debug)]
 pub struct BuildLogs {
@@ -82,8 +67,7 @@ impl BuildLogs {
             splitter: LineSplitter::new(Source::Out),
             mask: SecretMask::default(),
             pending_output: BTreeMap::new(),
-            steps: StepParser::default(),
-            started_at: i64::try_from(wall_clock() / 1000).unwrap_or_default(),
+            steps: Steps::default(),
             is_finished: false,
             dir,
         };
@@ -91,44 +75,14 @@ impl BuildLogs {
         // Write a line before removing the exit marker, so that readers see the log as started and
         // unfinished.
         log.write_status(if is_retry { "building again" } else { "building" });
-        match fs::remove_file(log.dir.join(EXIT_FILE)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => Ok(log),
-        }
+        files::remove_file(&log.dir.join(EXIT_FILE))?;
+        Ok(log)
     }
 
-    /// Removes the build log of every deployment that is not in `keep`. Returns the layers that the pruned
-    /// builds left behind.
-    pub(super) fn prune(
-        &self,
-        keep: &BTreeSet<DeploymentId>,
-    ) -> io::Result<Vec<(DeploymentId, Vec<BuiltLayers>)>> {
-        let mut pruned_builds = Vec::new();
-        for (deployment, dir) in self.list()? {
-            if keep.contains(&deployment) {
-                continue;
-            }
-            let layers_by_attempt = read_layers(&dir);
-            if layers_by_attempt.is_empty() {
-                files::remove_tree(&dir)?;
-                continue;
-            }
-            for name in LOG_FILES.into_iter().chain([EXIT_FILE]) {
-                match fs::remove_file(dir.join(name)) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                    Ok(()) | Err(_) => {}
-                }
-            }
-            pruned_builds.push((deployment, layers_by_attempt));
-        }
-        Ok(pruned_builds)
-    }
-
-    /// Removes the directory of a pruned build. Call this only after removing the build's layers.
-    pub(super) fn remove_dir(&self, deployment: DeploymentId) {
-        if let Err(error) = files::remove_tree(&self.log_dir(deployment)) {
-            tracing::warn!(%deployment, %error, "failed to remove the directory of an old build");
-        }
+    /// Removes the build log of every deployment that is not in `keep`.
+    pub(super) fn prune(&self, keep: &BTreeSet<DeploymentId>) -> io::Result<()> {
+        let mut pruned = self.list()?.into_iter().filter(|(deployment, _)| !keep.contains(deployment));
+        pruned.try_for_each(|(_, dir)| files::remove_tree(&dir))
     }
 
     fn log_dir(&self, deployment: DeploymentId) -> PathBuf {
@@ -147,10 +101,6 @@ impl BuildLogs {
     }
 }
 
-fn read_layers(dir: &Path) -> Vec<BuiltLayers> {
-    files::read_json(&dir.join(LAYERS_FILE)).ok().and_then(JsonFile::value).unwrap_or_default()
-}
-
 /// Writer for a build log. Dropping it marks the log as complete.
 pub(super) struct BuildLog {
     dir: PathBuf,
@@ -159,19 +109,12 @@ pub(super) struct BuildLog {
     pub(super) mask: SecretMask,
     /// Output that is not logged yet, keyed by step and stream because steps run concurrently.
     pending_output: BTreeMap<(String, i64), PendingOutput>,
-    pub(super) steps: StepParser,
-    started_at: i64,
+    pub(super) steps: Steps,
     is_finished: bool,
 }
 
 impl BuildLog {
-    /// Appends output of the legacy builder and parses it for build steps.
-    pub(super) fn write(&mut self, text: &str) {
-        self.steps.feed(text);
-        self.write_output("", 0, text.as_bytes());
-    }
-
-    /// Appends a step's output without parsing it.
+    /// Appends a step's output.
     pub(super) fn write_output(&mut self, step: &str, stream: i64, bytes: &[u8]) {
         let output = self.mask.feed(self.pending_output.entry((step.to_owned(), stream)).or_default(), bytes);
         self.append(&output);
@@ -202,16 +145,6 @@ impl BuildLog {
         self.append(format!("{}\n", self.mask.apply(line.trim_end())).as_bytes());
     }
 
-    fn record_layers(&self) -> io::Result<()> {
-        let layers = self.steps.created_layers();
-        if layers.is_empty() {
-            return Ok(());
-        }
-        let mut attempts = read_layers(&self.dir);
-        attempts.insert(0, BuiltLayers { started_at: self.started_at, layers });
-        files::write_json(&self.dir.join(LAYERS_FILE), &attempts)
-    }
-
     /// Flushes the log and returns its last lines.
     pub(super) fn tail(&mut self) -> Vec<String> {
         let partial_line = self.splitter.finish(wall_clock());
@@ -231,9 +164,6 @@ impl Drop for BuildLog {
         if !self.is_finished {
             self.flush_output(None);
             self.write_status("cancelled");
-        }
-        if let Err(error) = self.record_layers() {
-            tracing::warn!(%error, "failed to record build layers; the layers will not be cleaned up");
         }
         if let Err(error) = files::write(&self.dir.join(EXIT_FILE), b"{}") {
             tracing::warn!(%error, "failed to mark build log as complete");

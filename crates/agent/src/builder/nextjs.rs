@@ -1,8 +1,6 @@
 //! Next.js build inputs that are passed to every build. If a Dockerfile does not use these inputs, they
 //! affect neither the build nor its cache.
 
-use std::fmt;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use temps_core::model::{BuildOptions, Redacted, Variables};
@@ -56,12 +54,6 @@ impl ClusterKeys {
             options.args.entry(DEPLOYMENT_ID_ARG.to_owned()).or_insert(id);
         }
         options
-    }
-}
-
-impl fmt::Debug for ClusterKeys {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ClusterKeys")
     }
 }
 

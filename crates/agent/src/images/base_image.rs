@@ -50,31 +50,24 @@ impl ImageManager {
         };
         let pinned_name =
             digest.filter(|_| !name.contains('@')).map_or(name.clone(), |digest| format!("{name}@{digest}"));
-        let triggers = match self.triggers(&pinned_name).await? {
-            Some(triggers) if triggers.is_local || pinned_name.contains('@') => triggers.instructions,
-            Some(_) => {
-                let reason = "this node's copy is for another platform; remove it with `docker image rm`";
-                return Err(FindError::NotFound(reason.to_owned()));
-            }
-            // The legacy builder uses the image that the engine shows.
-            None if image.root_fs.is_some() => {
-                image.config.and_then(|config| config.on_build).unwrap_or_default()
-            }
-            None => return Err(FindError::NotFound("the engine has only a part of it".to_owned())),
-        };
-        Ok(BaseImage { name, pinned_name, triggers })
+        let triggers = self.triggers(&pinned_name).await?;
+        if !triggers.is_local && !pinned_name.contains('@') {
+            let reason = "this node's copy is for another platform; remove it with `docker image rm`";
+            return Err(FindError::NotFound(reason.to_owned()));
+        }
+        Ok(BaseImage { name, pinned_name, triggers: triggers.instructions })
     }
 
-    /// Returns the `ONBUILD` instructions that BuildKit would run for an image, or `None` without BuildKit.
-    pub(super) async fn triggers(&self, name: &str) -> Result<Option<Triggers>, EngineError> {
-        let request = read_triggers(&self.engine, name, self.logins().all().unwrap_or_default());
+    /// Returns the `ONBUILD` instructions that BuildKit would run for an image.
+    pub(super) async fn triggers(&self, name: &str) -> Result<Triggers, EngineError> {
+        let request = read_triggers(&self.engine, name, self.logins());
         with_watchdog(&self.engine, request).await?.map_err(|error| classify_error(&self.engine, error))
     }
 
     /// Asks the registry which image has the tag `name`.
     async fn current_digest(&self, repository: &str, name: &str) -> Result<String, FindError> {
         let docker = short_timeout_client(&self.engine).await?;
-        let request = docker.inspect_registry_image(name, self.logins().for_repository(repository));
+        let request = docker.inspect_registry_image(name, self.login_for(repository));
         let response = timeout(STALL_TIMEOUT, request).await.map_err(|_| {
             FindError::NotFound(format!("the registry did not respond for {}s", STALL_TIMEOUT.as_secs()))
         })?;

@@ -50,9 +50,7 @@ impl From<EngineError> for FindError {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Unavailable { .. } => Self::Transient(error.to_string()),
-            EngineError::NotFound(reason) | EngineError::Conflict(reason) | EngineError::Refused(reason) => {
-                Self::NotFound(reason)
-            }
+            error => Self::NotFound(error.into_reason()),
         }
     }
 }

@@ -15,7 +15,7 @@ use super::archive::BlobImage;
 use super::pinned::PinnedImage;
 use super::reuse::Reuse;
 use super::unsynced::{Import, Operation};
-use super::{FailedPulls, ImageManager, classify_error, is_unavailable, long_timeout_client, with_watchdog};
+use super::{FailedPulls, ImageManager, classify_error, long_timeout_client, with_watchdog};
 use crate::runtime::StartError;
 use crate::runtime::docker::EngineError;
 use crate::store::{ChunkPin, DamagedChunk};
@@ -145,7 +145,7 @@ impl ImageManager {
         };
         if !image.repo_tags.unwrap_or_default().contains(&tag) {
             match self.tag(id, &artifact.digest).await {
-                Err(error) if is_unavailable(&error) => return Err(start_error(error)),
+                Err(error) if error.is_unavailable() => return Err(start_error(error)),
                 // The image was removed in the meantime.
                 Err(_) => return Ok(None),
                 Ok(()) => {}

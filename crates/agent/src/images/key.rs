@@ -1,6 +1,5 @@
 //! A random per-node key, used to derive names that a build cannot guess.
 
-use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -33,12 +32,6 @@ impl NodeKey {
             hasher.update(part);
         }
         hex::encode(&hasher.finalize()[..16])
-    }
-}
-
-impl fmt::Debug for NodeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Key")
     }
 }
 

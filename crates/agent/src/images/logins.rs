@@ -1,38 +1,32 @@
 //! Registry credentials, always read from the current cluster state.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use bollard::auth::DockerCredentials;
 use temps_core::model::{ClusterState, DOCKER_HUB, RegistryLogin, canonical_registry};
-use temps_ledger::Ledger;
+
+use super::ImageManager;
 
 /// The name of Docker Hub that engines expect.
-const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
+pub(crate) const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
 
-pub(crate) struct RegistryLogins(Option<Arc<dyn Ledger>>);
-
-impl RegistryLogins {
-    /// Creates a view of the logins in the cluster state. If `ledger` is `None`, there are no logins.
-    pub(super) fn new(ledger: Option<Arc<dyn Ledger>>) -> Self {
-        Self(ledger)
-    }
-
+impl ImageManager {
     /// Returns the credentials for pulling from `repository`.
-    pub(super) fn for_repository(&self, repository: &str) -> Option<DockerCredentials> {
+    pub(super) fn login_for(&self, repository: &str) -> Option<DockerCredentials> {
         let host = registry_host(repository);
-        let state = self.0.as_ref()?.state();
+        let state = self.ledger.as_ref()?.state();
         find_login(&state, host).map(|login| to_docker_credentials(host, login))
     }
 
     /// Returns all credentials by registry address, for pulling a build's base images.
-    pub(crate) fn all(&self) -> Option<HashMap<String, DockerCredentials>> {
-        let state = self.0.as_ref()?.state();
-        let logins = state.registries.iter();
-        let logins: HashMap<_, _> = logins
+    pub(crate) fn logins(&self) -> HashMap<String, DockerCredentials> {
+        let Some(ledger) = &self.ledger else { return HashMap::new() };
+        let state = ledger.state();
+        state
+            .registries
+            .iter()
             .map(|(host, login)| (server_address(host).to_owned(), to_docker_credentials(host, login)))
-            .collect();
-        Some(logins).filter(|logins| !logins.is_empty())
+            .collect()
     }
 }
 

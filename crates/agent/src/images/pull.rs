@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
 use super::find::{ImageReference, parse_reference};
-use super::{ImageManager, classify_error, is_unavailable, long_timeout_client, with_watchdog};
+use super::{ImageManager, classify_error, long_timeout_client, with_watchdog};
 use crate::runtime::docker::EngineError;
 
 /// A download fails if it makes no progress for this long.
@@ -40,7 +40,7 @@ impl ImageManager {
             ..CreateImageOptions::default()
         };
         let docker = long_timeout_client(&self.engine).await?;
-        let mut messages = docker.create_image(Some(options), None, self.logins().for_repository(repository));
+        let mut messages = docker.create_image(Some(options), None, self.login_for(repository));
         let mut progress = Progress::default();
         let mut changed_at = Instant::now();
         loop {
@@ -54,11 +54,8 @@ impl ImageManager {
                 }
                 Ok(Some(Err(error))) => {
                     return match classify_error(&self.engine, error) {
-                        error if is_unavailable(&error) => Err(error),
-                        EngineError::NotFound(reason)
-                        | EngineError::Conflict(reason)
-                        | EngineError::Refused(reason) => Ok(Err(reason)),
-                        other => Ok(Err(other.to_string())),
+                        error if error.is_unavailable() => Err(error),
+                        error => Ok(Err(error.into_reason())),
                     };
                 }
                 Err(_) => {

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::find::{ImageReference, is_real_name, parse_reference};
 use super::unsynced::{Import, Operation, Pull, RecordId};
-use super::{CLUSTER_LABEL, ImageManager, is_unavailable};
+use super::{CLUSTER_LABEL, ImageManager};
 use crate::runtime::docker::EngineError;
 
 /// Maximum number of attempts to finish an interrupted pull. After that the repair gives up, because the
@@ -108,7 +108,7 @@ impl ImageManager {
         }
         let missing_layer = "0".repeat(64);
         match self.load_placeholder(&[layers, &[missing_layer]].concat(), None).await {
-            Err(error) if is_unavailable(&error) => Err(error),
+            Err(error) if error.is_unavailable() => Err(error),
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -213,7 +213,7 @@ impl ImageManager {
 /// deployments.
 fn ignore_refusal<T: Default>(result: Result<T, EngineError>) -> Result<T, EngineError> {
     match result {
-        Err(error) if !is_unavailable(&error) => {
+        Err(error) if !error.is_unavailable() => {
             tracing::warn!(%error, "the engine refused a step of the repair of its images");
             Ok(T::default())
         }

@@ -14,9 +14,7 @@ use temps_project::dockerfile::engine_requests::check_trigger;
 
 use super::archive::MAX_METADATA_BYTES;
 use super::watchdog::short_timeout_client;
-use super::{
-    CLUSTER_LABEL, ImageManager, NODE_LABEL, classify_error, is_internal_image, is_unavailable, with_watchdog,
-};
+use super::{CLUSTER_LABEL, ImageManager, NODE_LABEL, classify_error, is_internal_image, with_watchdog};
 use crate::builder::fetch_base_layers;
 use crate::runtime::docker::EngineError;
 
@@ -43,7 +41,7 @@ impl ImageManager {
                 continue;
             }
             tracing::info!(image = name, "fetching the layers that a pull has skipped");
-            let logins = self.logins().all().unwrap_or_default();
+            let logins = self.logins();
             match with_watchdog(&self.engine, fetch_base_layers(&self.engine, name, logins, &labels)).await? {
                 Ok(built_id) => return self.untag(&built_id).await.map(Ok),
                 Err(error) => result = Err(classify_error(&self.engine, error).to_string()),
@@ -55,8 +53,8 @@ impl ImageManager {
     /// Checks that a build from the image `name` would download nothing else. A preview may have chosen the image.
     async fn check_triggers(&self, name: &str) -> Result<Result<(), String>, EngineError> {
         let triggers = match self.triggers(name).await {
-            Ok(triggers) => triggers.map(|triggers| triggers.instructions).unwrap_or_default(),
-            Err(error) if is_unavailable(&error) => return Err(error),
+            Ok(triggers) => triggers.instructions,
+            Err(error) if error.is_unavailable() => return Err(error),
             Err(error) => return Ok(Err(error.to_string())),
         };
         if triggers.iter().any(|trigger| check_trigger(trigger).is_err()) {

@@ -135,7 +135,9 @@ impl ImageManager {
             if dangling_ids == previous_ids {
                 return Ok(());
             }
-            self.remove_untagged_layers(&dangling_ids, 0).await?;
+            for id in &dangling_ids {
+                self.remove_if_untagged(id).await?;
+            }
             previous_ids = dangling_ids;
         }
     }
@@ -147,38 +149,14 @@ impl ImageManager {
         }
     }
 
-    /// Removes the images in `ids` that are untagged and were created at or after `since` (Unix seconds).
-    /// Returns the IDs of the images that could not be removed because they are in use.
-    ///
-    /// # Errors
-    /// Fails if the engine is unavailable.
-    pub(crate) async fn remove_untagged_layers(
-        &self,
-        ids: &[String],
-        since: i64,
-    ) -> Result<Vec<String>, EngineError> {
-        let mut ids_in_use = Vec::new();
-        for id in ids {
-            // Check the creation time, because a short ID could refer to a different image by now.
-            let top_layer = match self
-                .map_engine_error(short_timeout_client(&self.engine).await?.image_history(id).await)
-            {
-                Ok(history) => history.into_iter().next(),
-                Err(EngineError::NotFound(_)) => continue,
-                Err(error) => return Err(error),
-            };
-            let Some(image) = top_layer.filter(|top_layer| top_layer.created >= since) else { continue };
-            if !image.tags.is_empty() {
-                // The image has been tagged since the build, so Temps no longer manages it.
-                continue;
-            }
-            match self.remove(&image.id).await {
-                Ok(()) | Err(EngineError::NotFound(_)) => {}
-                Err(EngineError::Conflict(_)) => ids_in_use.push(image.id),
-                Err(error) => return Err(error),
-            }
+    /// Removes an image, unless it is in use or has been tagged since it was listed.
+    async fn remove_if_untagged(&self, id: &str) -> Result<(), EngineError> {
+        let history = short_timeout_client(&self.engine).await?.image_history(id).await;
+        match self.map_engine_error(history).map(|history| history.into_iter().next()) {
+            Ok(Some(image)) if image.tags.is_empty() => self.untag(&image.id).await,
+            Ok(_) | Err(EngineError::NotFound(_)) => Ok(()),
+            Err(error) => Err(error),
         }
-        Ok(ids_in_use)
     }
 
     pub(super) async fn list<const N: usize>(

@@ -26,7 +26,7 @@ pub(super) async fn short_timeout_client(engine: &Engine) -> Result<Docker, Engi
 }
 
 /// Returns an engine client for requests whose response may take a long time to begin.
-pub(crate) async fn long_timeout_client(engine: &Engine) -> Result<Docker, EngineError> {
+pub(super) async fn long_timeout_client(engine: &Engine) -> Result<Docker, EngineError> {
     Ok(engine.docker().await?.with_timeout(LONG_TIMEOUT))
 }
 
@@ -58,10 +58,7 @@ pub(crate) async fn with_watchdog<T>(
 }
 
 pub(crate) fn classify_error(engine: &Engine, error: Error) -> EngineError {
-    let unavailable_error = |reason: String| EngineError::Unavailable {
-        socket: engine.socket().to_string_lossy().into_owned(),
-        reason,
-    };
+    let unavailable_error = |reason| engine.unavailable_error(reason);
     match error {
         Error::DockerResponseServerError { status_code, message } => {
             let message = message.trim().to_owned();
@@ -86,9 +83,4 @@ pub(crate) fn classify_error(engine: &Engine, error: Error) -> EngineError {
         | Error::SocketNotFoundError(_)) => unavailable_error(error.to_string()),
         other => EngineError::Refused(other.to_string()),
     }
-}
-
-/// Whether the error means that the engine is currently unavailable.
-pub(crate) fn is_unavailable(error: &EngineError) -> bool {
-    matches!(error, EngineError::Unavailable { .. })
 }

@@ -150,12 +150,6 @@ pub struct DockerRuntime {
     unsaved: unsaved::Progress,
 }
 
-impl std::fmt::Debug for DockerRuntime {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DockerRuntime").field("engine", &self.engine).field("owner", &self.owner).finish()
-    }
-}
-
 impl DockerRuntime {
     /// Deletes all of this cluster's volumes from the engine. Used to clean up a trial cluster.
     ///

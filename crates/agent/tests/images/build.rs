@@ -234,11 +234,11 @@ async fn build_error_is_transient_without_engine() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "started by tests/engines/run"]
-async fn build_on_podman_warns_about_the_legacy_builder_subprocess() {
+async fn build_on_podman_fails_for_lack_of_buildkit_subprocess() {
     let socket = std::env::var("TEMPS_PODMAN").expect("the socket of Podman");
     let fixture = Fixture::connect(std::path::Path::new(&socket)).await;
     let dockerfile = b"FROM scratch\nCOPY missing /\n";
     let (reason, tail) = expect_failure(fixture.build(1, &[("Dockerfile", dockerfile)]).await);
-    assert!(reason.contains("missing"), "{reason}");
-    assert!(tail.iter().any(|line| line.contains("no BuildKit session (404 Not Found)")), "{tail:?}");
+    assert!(reason.contains("no BuildKit session (404 Not Found)"), "{reason}");
+    assert!(tail.iter().any(|line| line.contains("is Podman")), "{tail:?}");
 }

@@ -1,6 +1,6 @@
 //! Fixture for image tests: one node of an isolated cluster on the shared engine.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -261,7 +261,6 @@ impl Drop for Fixture {
         }
         let (docker, cluster, foreign_images) =
             (self.docker.clone(), self.cluster.clone(), self.foreign_images.clone());
-        let builder = self.reopen_builder();
         let cleanup_thread = std::thread::spawn(move || {
             let runtime =
                 tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -272,7 +271,6 @@ impl Drop for Fixture {
                     let options = RemoveImageOptions { force: true, ..RemoveImageOptions::default() };
                     let _ = docker.remove_image(&id, Some(options), None).await;
                 }
-                builder.prune(&BTreeSet::new()).await;
             });
         });
         let _ = cleanup_thread.join();

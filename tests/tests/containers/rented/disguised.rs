@@ -1,5 +1,4 @@
-//! Simulates an engine that cannot be installed here. A relay makes the real one report SELinux and version 29, and
-//! offer no sessions.
+//! Simulates an engine that cannot be installed here. A relay makes the real one report SELinux, and offer no sessions.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;
@@ -15,11 +14,7 @@ use temps_tests::error::Result;
 use super::{await_advice, restart_server};
 
 /// Pairs of texts. Wherever the first occurs in the stream, the relay overwrites it with the second.
-const DISGUISES: [(&str, &str); 3] = [
-    ("name=seccomp,", r#"name=selinux",""#),
-    (r#""ServerVersion":""#, r#""ServerVersion":"29"#),
-    ("/session HTTP", "/missing"),
-];
+const DISGUISES: [(&str, &str); 2] = [("name=seccomp,", r#"name=selinux",""#), ("/session HTTP", "/missing")];
 
 #[test]
 #[ignore = "needs Docker"]

@@ -43,8 +43,6 @@ pub(crate) async fn fetch_base_layers(
 ) -> Result<String, Error> {
     let session =
         Session::open(engine, SessionCredentials { logins, ..SessionCredentials::default() }).await?;
-    let session =
-        session.map_err(|status| io_error(format!("the engine offers no BuildKit session ({status})")))?;
     // BuildKit takes a remote context that is no archive for the Dockerfile.
     let dockerfile = Bytes::from(format!("FROM {reference}\n"));
     let context = context_server::serve(stream::iter([Ok(dockerfile)]).boxed()).await?;

@@ -33,7 +33,7 @@ pub(super) async fn upgrade(engine: &Engine, request: Builder) -> io::Result<Res
             StatusCode::SWITCHING_PROTOCOLS => {
                 hyper::upgrade::on(response).await.map(Ok).map_err(io::Error::other)
             }
-            // A temporary failure must not cost a build its secrets and its isolation.
+            // A temporary failure must not fail the build, so it is reported like a lost connection.
             status if status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED => {
                 Err(io::Error::other(format!("cannot connect to BuildKit: {status}")))
             }

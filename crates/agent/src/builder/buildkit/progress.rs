@@ -144,7 +144,7 @@ impl<'a> ProgressParser<'a> {
             if is_user_step {
                 // Mask secrets before the step's text is truncated, because a truncated secret might not be
                 // recognized.
-                log.steps.set_failed_step(&log.mask.apply(step_instruction(&step.name)));
+                log.steps.failed_step = Some(log.mask.apply(step_instruction(&step.name)));
             }
         }
     }

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bollard::auth::DockerCredentials;
+use bollard::errors::Error;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioExecutor;
 use prost::Message;
 use temps_core::model::Redacted;
@@ -22,6 +23,7 @@ use temps_ledger::wall_clock;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::grpc;
+use crate::images::DOCKER_HUB_ADDRESS;
 use crate::runtime::docker::Engine;
 
 const HEALTH_METHOD: &str = "/grpc.health.v1.Health/Check";
@@ -29,7 +31,6 @@ const LOGIN_METHOD: &str = "/moby.filesync.v1.Auth/Credentials";
 const SECRET_METHOD: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
 /// The host name that engines use for Docker Hub. Its credentials are stored under `DOCKER_HUB_ADDRESS`.
 const DOCKER_HUB_HOST: &str = "registry-1.docker.io";
-const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 const GRPC_NOT_FOUND: &str = "5";
 const GRPC_UNIMPLEMENTED: &str = "12";
@@ -78,35 +79,36 @@ struct HealthResponse {
 }
 
 impl Session {
-    /// Opens a session. The inner error is the status of an engine that does not offer sessions.
     pub(in crate::builder) async fn open(
         engine: &Engine,
         credentials: SessionCredentials,
-    ) -> io::Result<Result<Self, StatusCode>> {
+    ) -> Result<Self, Error> {
         let id = format!(
             "temps{:x}x{:x}x{:x}",
             std::process::id(),
             wall_clock(),
             SESSION_COUNTER.fetch_add(1, Ordering::Relaxed)
         );
-        let request = engine.new_request(Method::POST, "/session").await?;
+        let request = engine.new_request(Method::POST, "/session").await.map_err(io::Error::from)?;
         let mut request = request
             .header("X-Docker-Expose-Session-Uuid", &id)
             .header("X-Docker-Expose-Session-Name", "temps");
         for method in [HEALTH_METHOD, LOGIN_METHOD, SECRET_METHOD] {
             request = request.header("X-Docker-Expose-Session-Grpc-Method", method);
         }
-        let upgraded_io = match grpc::upgrade(engine, request).await? {
-            Ok(stream) => stream,
-            Err(status) => return Ok(Err(status)),
-        };
+        let upgraded_io = grpc::upgrade(engine, request).await?.map_err(|status| {
+let error = format!(
+                "the container engine offers no BuildKit session ({status}), which builds need; use Docker Engine, let any proxy in front of its socket pass `POST /session`, or upgrade Temps"
+);
+Error::DockerStreamError { error }
+})?;
         let credentials = Arc::new(credentials);
         let server = tokio::spawn(async move {
             let service = service_fn(move |request| handle_request(Arc::clone(&credentials), request));
             // The engine closes the connection after the build.
             let _ = http2::Builder::new(TokioExecutor::new()).serve_connection(upgraded_io, service).await;
         });
-        Ok(Ok(Self { id, _server: AbortOnDropHandle::new(server) }))
+        Ok(Self { id, _server: AbortOnDropHandle::new(server) })
     }
 
     pub(super) fn id(&self) -> &str {

@@ -85,20 +85,19 @@ struct Config {
     others: BTreeMap<String, IgnoredAny>,
 }
 
-/// Returns `None` if the engine offers no BuildKit session, so that its legacy builder would build.
 pub(crate) async fn read_triggers(
     engine: &Engine,
     reference: &str,
     logins: HashMap<String, DockerCredentials>,
-) -> Result<Option<Triggers>, Error> {
+) -> Result<Triggers, Error> {
     let credentials = SessionCredentials { logins, ..SessionCredentials::default() };
-    let Ok(session) = Session::open(engine, credentials).await? else { return Ok(None) };
+    let session = Session::open(engine, credentials).await?;
     let response = tokio::time::timeout(TIMEOUT, resolve(engine, &session, reference)).await;
     let response = response
         .map_err(|_| refusal(format!("the registry did not respond for {}s", TIMEOUT.as_secs())))??;
     let instructions = parse(&response.config)
         .ok_or_else(|| refusal("its configuration is invalid or ambiguous; use another image".to_owned()))?;
-    Ok(Some(Triggers { instructions, is_local: response.digest.is_empty() }))
+    Ok(Triggers { instructions, is_local: response.digest.is_empty() })
 }
 
 async fn resolve(engine: &Engine, session: &Session, reference: &str) -> Result<ResolveResponse, Error> {

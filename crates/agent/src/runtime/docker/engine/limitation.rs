@@ -9,7 +9,7 @@ use super::{Engine, EngineError, QUICK_TIMEOUT};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Limitation {
     #[error(
-        "the container engine is Podman, which has no BuildKit, so builds get no secrets and share their cache between projects; use Docker Engine instead"
+        "the container engine is Podman, which has no BuildKit, so it cannot build images; use Docker Engine instead"
     )]
     Podman,
     #[error(
