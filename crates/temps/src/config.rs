@@ -237,7 +237,7 @@ pub(crate) fn resolve(raw: RawConfig) -> Result<Config> {
         runtime: runtime::parse_runtime_choice(raw.runtime.as_deref())?,
         networks: runtime::resolve_networks(&raw.docker)?,
         docker_socket: runtime::resolve_socket_path(raw.docker.socket)?,
-        restic_image: runtime::resolve_restic_image(raw.docker.restic_image),
+        restic_image: raw.docker.restic_image.unwrap_or_else(|| runtime::DEFAULT_RESTIC_IMAGE.to_owned()),
         limits_builds: raw.docker.limit_builds.unwrap_or(true),
         allowed_capabilities: runtime::parse_capabilities(&raw.docker.capabilities)?,
         labels: runtime::validate_labels(raw.labels)?,

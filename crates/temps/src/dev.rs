@@ -71,17 +71,15 @@ impl DevArguments {
 
 /// Runs the cluster until Ctrl-C.
 pub(crate) fn main(arguments: &DevArguments) -> Result<()> {
-    let temp_dir = match &arguments.data_dir {
-        None => Some(tempfile::Builder::new().prefix("temps-dev-").tempdir()?),
+    let (root, temp_dir) = match &arguments.data_dir {
+        None => {
+            let temp_dir = tempfile::Builder::new().prefix("temps-dev-").tempdir()?;
+            (temp_dir.path().to_owned(), Some(temp_dir))
+        }
         Some(dir) => {
             fs::create_dir_all(dir)?;
-            None
+            (dir.clone(), None)
         }
-    };
-    let root = match (&temp_dir, &arguments.data_dir) {
-        (Some(dir), _) => dir.path().to_owned(),
-        (None, Some(dir)) => dir.clone(),
-        (None, None) => bail!("no data directory is available"),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let bootstrap_flags = arguments.bootstrap_flags()?;

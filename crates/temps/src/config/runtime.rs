@@ -9,6 +9,8 @@ use temps_agent::runtime::docker::{AddressRange, NetworkOptions};
 use temps_core::containers;
 
 const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
+/// The image in which volumes are backed up, restored and moved.
+pub(super) const DEFAULT_RESTIC_IMAGE: &str = "restic/restic:0.18.1";
 const MAX_LABELS: usize = 64;
 const MAX_LABEL_BYTES: usize = 64;
 /// Reserved label name. `placement.spread` uses it to spread instances across individual nodes.
@@ -41,11 +43,6 @@ pub(super) fn resolve_networks(raw: &RawDocker) -> Result<NetworkOptions> {
         address_range: range.map_err(|error| anyhow!("docker.address_range {error}"))?,
         ipv6: raw.ipv6,
     })
-}
-
-/// The image in which volumes are backed up, restored and moved.
-pub(super) fn resolve_restic_image(image: Option<String>) -> String {
-    image.unwrap_or_else(|| "restic/restic:0.18.1".to_owned())
 }
 
 /// Parses the Linux capabilities that applications may request on this node.

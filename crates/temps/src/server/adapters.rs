@@ -35,22 +35,14 @@ use containers::line_to_proto;
 const MAX_ADD_MEMBER_ATTEMPTS: usize = 10;
 
 /// Exposes Raft membership changes to the API.
-pub(super) struct MembershipAdapter {
-    ledger: RaftLedger,
-}
-
-impl MembershipAdapter {
-    pub(super) fn new(ledger: RaftLedger) -> Self {
-        Self { ledger }
-    }
-}
+pub(super) struct MembershipAdapter(pub(super) RaftLedger);
 
 #[async_trait]
 impl Membership for MembershipAdapter {
     /// Adds the member in the background, because the joining node cannot respond to Raft until it has
     /// received its certificate. If this server exits in the meantime, the joining node repeats its request.
     async fn add_member(&self, node: NodeId, control_addr: String) -> Result<(), String> {
-        let ledger = self.ledger.clone();
+        let ledger = self.0.clone();
         tokio::spawn(async move {
             for _ in 0..MAX_ADD_MEMBER_ATTEMPTS {
                 match ledger.add_member(node, &control_addr).await {
@@ -73,29 +65,21 @@ impl Membership for MembershipAdapter {
     }
 
     async fn yield_leadership(&self, node: NodeId) -> Result<(), String> {
-        self.ledger.yield_leadership(node).await.map_err(|error| error.to_string())
+        self.0.yield_leadership(node).await.map_err(|error| error.to_string())
     }
 
     async fn remove_member(&self, node: NodeId) -> Result<(), String> {
-        self.ledger.remove_member(node).await.map_err(|error| error.to_string())
+        self.0.remove_member(node).await.map_err(|error| error.to_string())
     }
 }
 
 /// Exposes this node's artifact store to the API.
-pub(super) struct ArtifactAdapter {
-    store: Arc<Store>,
-}
-
-impl ArtifactAdapter {
-    pub(super) fn new(store: Arc<Store>) -> Self {
-        Self { store }
-    }
-}
+pub(super) struct ArtifactAdapter(pub(super) Arc<Store>);
 
 #[async_trait]
 impl Artifacts for ArtifactAdapter {
     async fn has(&self, digest: &str) -> bool {
-        self.store.has(digest)
+        self.0.has(digest)
     }
 
     async fn open(&self, digest: &str, offset: u64) -> io::Result<StoredArtifact> {
@@ -103,27 +87,27 @@ impl Artifacts for ArtifactAdapter {
             io::Error::new(io::ErrorKind::NotFound, format!("artifact {digest} is not stored on this node"))
         };
         // The digest may refer to an artifact or to an image chunk.
-        let bytes = self.store.size_of(digest).ok_or_else(not_found)?;
+        let bytes = self.0.size_of(digest).ok_or_else(not_found)?;
         if offset > bytes {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
                 format!("offset exceeds the artifact size of {bytes} bytes"),
             ));
         }
-        let content = StreamReader::new(self.store.read(digest, offset).await?);
+        let content = StreamReader::new(self.0.read(digest, offset).await?);
         Ok(StoredArtifact { bytes, content: Box::pin(content) })
     }
 
     fn open_file(&self, digest: &str) -> io::Result<std::fs::File> {
-        std::fs::File::open(self.store.find(digest).ok_or(io::ErrorKind::NotFound)?)
+        std::fs::File::open(self.0.find(digest).ok_or(io::ErrorKind::NotFound)?)
     }
 
     fn scratch_file(&self, bytes: u64) -> io::Result<std::fs::File> {
         // Let a delta file use at most a third of the free disk space. Deltas only speed up transfers, so
         // they are not worth filling the disk for.
-        let space = self.store.check_space(bytes.saturating_mul(3));
+        let space = self.0.check_space(bytes.saturating_mul(3));
         space.map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
-        self.store.scratch_file()
+        self.0.scratch_file()
     }
 
     async fn store(
@@ -133,20 +117,12 @@ impl Artifacts for ArtifactAdapter {
         content: BoxStream<'static, io::Result<Bytes>>,
     ) -> io::Result<()> {
         let artifact = Artifact::bundle(digest.to_owned(), bytes);
-        self.store.store(&artifact, content).await.map_err(io::Error::other)
+        self.0.store(&artifact, content).await.map_err(io::Error::other)
     }
 }
 
 /// Exposes the logs of this node's instances to the API.
-pub(super) struct LogAdapter {
-    logs: InstanceLogs,
-}
-
-impl LogAdapter {
-    pub(super) fn new(logs: InstanceLogs) -> Self {
-        Self { logs }
-    }
-}
+pub(super) struct LogAdapter(pub(super) InstanceLogs);
 
 impl LogSource for LogAdapter {
     fn lines(
@@ -159,7 +135,7 @@ impl LogSource for LogAdapter {
         let tail = usize::try_from(tail).unwrap_or(usize::MAX);
         let streams = instances.into_iter().map(|id| {
             // End the stream at the first read error, with a line that reports it.
-            let lines = self.logs.lines(id, tail, until).scan(false, move |has_failed, line| {
+            let lines = self.0.lines(id, tail, until).scan(false, move |has_failed, line| {
                 let line = (!std::mem::replace(has_failed, line.is_err())).then(|| match line {
                     Ok(line) => line_to_proto(id.0, line),
                     Err(error) => InstanceLogLine {
@@ -178,33 +154,25 @@ impl LogSource for LogAdapter {
 }
 
 /// Exposes this node's metrics history to the API.
-pub(super) struct HistoryAdapter {
-    history: Arc<History>,
-}
-
-impl HistoryAdapter {
-    pub(super) fn new(history: Arc<History>) -> Self {
-        Self { history }
-    }
-}
+pub(super) struct HistoryAdapter(pub(super) Arc<History>);
 
 #[async_trait]
 impl MetricsHistory for HistoryAdapter {
     async fn series(&self, environment: EnvironmentId, span: Span) -> NodeSeries {
-        let history = Arc::clone(&self.history);
+        let history = Arc::clone(&self.0);
         let query = tokio::task::spawn_blocking(move || history.query_environment(environment, span));
         // The query fails only if the Tokio runtime is shutting down.
         query.await.unwrap_or_default()
     }
 
     async fn traffic(&self, from: u64, to: u64) -> BTreeMap<EnvironmentId, Vec<Point<Traffic>>> {
-        let history = Arc::clone(&self.history);
+        let history = Arc::clone(&self.0);
         let query = tokio::task::spawn_blocking(move || history.traffic(from, to));
         query.await.unwrap_or_default()
     }
 
     async fn usage(&self, environment: EnvironmentId, span: Span) -> UsageByInstance {
-        let history = Arc::clone(&self.history);
+        let history = Arc::clone(&self.0);
         let query = tokio::task::spawn_blocking(move || history.usage(environment, span));
         query.await.unwrap_or_default()
     }
@@ -219,7 +187,7 @@ pub(super) struct PeerFetcher {
 
 impl PeerFetcher {
     pub(super) fn new(ledger: Arc<dyn Ledger>, peers: Peers, store: Arc<Store>) -> Self {
-        Self { ledger, peers, artifacts: Arc::new(ArtifactAdapter::new(store)) }
+        Self { ledger, peers, artifacts: Arc::new(ArtifactAdapter(store)) }
     }
 }
 

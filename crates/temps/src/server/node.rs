@@ -105,8 +105,14 @@ impl Node {
         let link = Arc::new(link);
         let pid_file = self.config.data_dir.join("edge.pid");
         let store = Arc::new(Store::open(temps_edge::EdgeConfig::artifacts_dir(&self.config.data_dir))?);
-        let components =
-            runtime::open(&self.config, &self.identity, &self.runtime, &store, Arc::clone(&ledger)).await?;
+        let components = runtime::open(
+            &self.config,
+            &self.identity,
+            &self.runtime,
+            Arc::clone(&store),
+            Arc::clone(&ledger),
+        )
+        .await?;
         let runtime = Arc::clone(&components.runtime);
         let image_sources = ImageSources {
             ledger: Arc::clone(&ledger),
@@ -136,10 +142,10 @@ impl Node {
             ledger: Arc::clone(&ledger),
             identity: Arc::clone(&self.identity),
             peers: self.peers.clone(),
-            membership: Arc::new(MembershipAdapter::new(self.ledger.clone())),
-            artifacts: Arc::new(ArtifactAdapter::new(store)),
-            logs: Arc::new(LogAdapter::new(agent.logs())),
-            commands: Arc::new(CommandAdapter::new(agent.commands(), Arc::clone(&ledger))),
+            membership: Arc::new(MembershipAdapter(self.ledger.clone())),
+            artifacts: Arc::new(ArtifactAdapter(store)),
+            logs: Arc::new(LogAdapter(agent.logs())),
+            commands: Arc::new(CommandAdapter { commands: agent.commands(), ledger: Arc::clone(&ledger) }),
             repositories: Arc::new(repositories.clone()),
             push_tokens: Arc::default(),
             build_logs: components.build_logs,
@@ -149,7 +155,7 @@ impl Node {
             database_image: temps_databases::build_context,
             trusted_proxies: self.config.edge_trusted_proxies.iter().map(ToString::to_string).collect(),
             uploads: Arc::default(),
-            history: Arc::new(HistoryAdapter::new(Arc::clone(&history))),
+            history: Arc::new(HistoryAdapter(Arc::clone(&history))),
             followers: Arc::default(),
             sign_in_limiter: Arc::default(),
             pending_sign_outs: Arc::default(),

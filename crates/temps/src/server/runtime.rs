@@ -30,9 +30,7 @@ use temps_ledger::Ledger;
 use temps_volumes::VolumeEngine;
 use tracing::{info, warn};
 
-use super::adapters::containers::{
-    BuildLogAdapter, EngineAdvice, EngineVolumes, ImageAdapter, NoopBuildLogs, NoopImages,
-};
+use super::adapters::containers::{BuildLogAdapter, EngineAdvice, EngineVolumes, ImageAdapter};
 use super::{files, supervisor_command};
 use crate::config::{self, Config, RuntimeChoice};
 
@@ -80,19 +78,13 @@ pub(super) async fn open(
     config: &Config,
     identity: &NodeIdentity,
     selection: &SelectedRuntime,
-    store: &Arc<Store>,
+    store: Arc<Store>,
     ledger: Arc<dyn Ledger>,
 ) -> Result<RuntimeComponents> {
     let kind = selection.kind;
-    let engine = Arc::clone(&selection.engine);
-    let factory = RuntimeFactory {
-        config,
-        engine,
-        cluster: cluster_id(identity)?,
-        node: identity.node,
-        store,
-        ledger: Some(ledger),
-    };
+    let (engine, cluster) = (Arc::clone(&selection.engine), cluster_id(identity)?);
+    let factory =
+        RuntimeFactory { config, engine, cluster, node: identity.node, store, ledger: Some(ledger) };
     if let Some(previous_kind) = selection.previous_kind.filter(|previous_kind| *previous_kind != kind) {
         factory.remove_instances(previous_kind).await.with_context(|| {
             format!(
@@ -124,13 +116,8 @@ pub(super) async fn remove_all_instances(
     config: &Config,
     identity: &NodeIdentity,
     selection: &SelectedRuntime,
-    store: &Arc<Store>,
 ) -> Result<()> {
-    let kind = selection.kind;
-    let engine = Arc::clone(&selection.engine);
-    let cluster = cluster_id(identity)?;
-    let factory = RuntimeFactory { config, engine, cluster, node: identity.node, store, ledger: None };
-    factory.remove_instances(kind).await
+    RuntimeFactory::for_cleanup(config, identity, selection)?.remove_instances(selection.kind).await
 }
 
 /// Removes the containers that a stopped node left in the container engine. If `is_temporary`, also removes
@@ -139,20 +126,9 @@ pub(crate) async fn clean_up(path: &Path, is_temporary: bool) -> Result<()> {
     let config = config::resolve(config::read(Some(path))?)?;
     let identity = NodeIdentity::load(&super::identity_dir(&config.data_dir))?;
     let selection = select(&config).await?;
-    let store = Arc::new(Store::open(temps_edge::EdgeConfig::artifacts_dir(&config.data_dir))?);
-    remove_all_instances(&config, &identity, &selection, &store).await?;
-    let kind = selection.kind;
-    let engine = Arc::clone(&selection.engine);
-    if kind == RuntimeKind::Docker && is_temporary {
-        let cluster = cluster_id(&identity)?;
-        let factory = RuntimeFactory {
-            config: &config,
-            engine,
-            cluster,
-            node: identity.node,
-            store: &store,
-            ledger: None,
-        };
+    let factory = RuntimeFactory::for_cleanup(&config, &identity, &selection)?;
+    factory.remove_instances(selection.kind).await?;
+    if selection.kind == RuntimeKind::Docker && is_temporary {
         let images = factory.images()?;
         images.prune_images(&BTreeSet::new()).await?;
         factory.docker_runtime(&images)?.delete_volumes().await?;
@@ -267,22 +243,29 @@ struct RuntimeFactory<'a> {
     engine: Arc<Engine>,
     cluster: String,
     node: NodeId,
-    store: &'a Arc<Store>,
+    store: Arc<Store>,
     ledger: Option<Arc<dyn Ledger>>,
 }
 
-impl RuntimeFactory<'_> {
+impl<'a> RuntimeFactory<'a> {
+    /// Creates a factory for a node that has stopped, and so has neither an open store nor a ledger.
+    fn for_cleanup(config: &'a Config, identity: &NodeIdentity, selection: &SelectedRuntime) -> Result<Self> {
+        let store = Arc::new(Store::open(EdgeConfig::artifacts_dir(&config.data_dir))?);
+        let engine = Arc::clone(&selection.engine);
+        Ok(Self { config, engine, cluster: cluster_id(identity)?, node: identity.node, store, ledger: None })
+    }
+
     async fn build_components(&self, kind: RuntimeKind, seal: Seal) -> Result<RuntimeComponents> {
         let data_dir = self.config.data_dir.clone();
         match kind {
             RuntimeKind::Process => Ok(RuntimeComponents {
                 runtime: Arc::new(self.process_runtime()?),
                 builder: None,
-                images: Arc::new(NoopImages),
+                images: Arc::new(ImageAdapter(None)),
                 volumes: Arc::new(EngineVolumes(None)),
                 engine_check: None,
                 volume_engine: None,
-                build_logs: Arc::new(NoopBuildLogs),
+                build_logs: Arc::new(BuildLogAdapter(None)),
                 disk_paths: vec![data_dir],
             }),
             RuntimeKind::Docker => {
@@ -290,13 +273,13 @@ impl RuntimeFactory<'_> {
                 let builder = DockerBuilder::new(
                     Arc::clone(&self.engine),
                     Arc::clone(&images),
-                    Arc::clone(self.store),
+                    Arc::clone(&self.store),
                     data_dir.join("builds"),
                     &self.cluster,
                     self.node,
                     ClusterKeys::new(move |purpose| seal.derive(purpose)),
                 )?;
-                let build_logs = Arc::new(BuildLogAdapter::new(builder.logs()));
+                let build_logs = Arc::new(BuildLogAdapter(Some(builder.logs())));
                 let disk_paths = std::iter::once(data_dir).chain(images.storage_dirs().await).collect();
                 let runtime = Arc::new(self.docker_runtime(&images)?);
                 let builder = builder.with_limits(self.config.limits_builds.then(|| Arc::clone(&runtime)));
@@ -310,7 +293,7 @@ impl RuntimeFactory<'_> {
                     }),
                     runtime,
                     builder: Some(Arc::new(builder)),
-                    images: Arc::new(ImageAdapter::new(images)),
+                    images: Arc::new(ImageAdapter(Some(images))),
                     build_logs,
                     disk_paths,
                 })
@@ -328,7 +311,7 @@ impl RuntimeFactory<'_> {
 
     fn images(&self) -> Result<Arc<ImageManager>> {
         let engine = Arc::clone(&self.engine);
-        let store = Arc::clone(self.store);
+        let store = Arc::clone(&self.store);
         let images = ImageManager::open(engine, store, &self.config.data_dir, &self.cluster, self.node)?;
         Ok(Arc::new(images.with_ledger(self.ledger.clone())))
     }

@@ -17,14 +17,8 @@ const OUTPUT_QUEUE_LEN: usize = 16;
 
 /// Exposes the agent's command execution to the API.
 pub(crate) struct CommandAdapter {
-    commands: temps_agent::CommandRunner,
-    ledger: Arc<dyn Ledger>,
-}
-
-impl CommandAdapter {
-    pub(crate) fn new(commands: temps_agent::CommandRunner, ledger: Arc<dyn Ledger>) -> Self {
-        Self { commands, ledger }
-    }
+    pub(crate) commands: temps_agent::CommandRunner,
+    pub(crate) ledger: Arc<dyn Ledger>,
 }
 
 impl Commands for CommandAdapter {

@@ -14,21 +14,13 @@ use temps_core::command::NewLogin;
 use temps_core::model::{DeploymentId, EnvironmentId};
 use temps_wire::proto::{EngineWarning, InstanceLogLine};
 
-/// Looks up images in this node's Docker engine.
-pub(crate) struct ImageAdapter {
-    images: Arc<ImageManager>,
-}
-
-impl ImageAdapter {
-    pub(crate) fn new(images: Arc<ImageManager>) -> Self {
-        Self { images }
-    }
-}
+/// Looks up images in this node's Docker engine. Holds `None` on nodes that run local processes.
+pub(crate) struct ImageAdapter(pub(crate) Option<Arc<ImageManager>>);
 
 #[async_trait]
 impl backends::Images for ImageAdapter {
     async fn find(&self, reference: &str, pull: bool) -> Result<ResolvedImage, FindImageError> {
-        match self.images.find(reference, pull).await {
+        match self.0.as_ref().ok_or(FindImageError::NoContainers)?.find(reference, pull).await {
             Ok(FoundImage { id, named, warning }) => {
                 Ok(ResolvedImage { id, has_external_name: Some(named), warning })
             }
@@ -40,25 +32,14 @@ impl backends::Images for ImageAdapter {
     }
 
     async fn check_login(&self, host: &str, login: &NewLogin) -> LoginCheck {
-        match self.images.check_login(host, login).await {
+        let Some(images) = &self.0 else {
+            return LoginCheck::Unknown("this node has no container engine".to_owned());
+        };
+        match images.check_login(host, login).await {
             Ok(()) => LoginCheck::Accepted,
             Err(LoginError::Refused(reason)) => LoginCheck::Refused(reason),
             Err(LoginError::Unreachable(reason)) => LoginCheck::Unknown(reason),
         }
-    }
-}
-
-/// Stub for nodes that run local processes and so have no images.
-pub(crate) struct NoopImages;
-
-#[async_trait]
-impl backends::Images for NoopImages {
-    async fn find(&self, _: &str, _: bool) -> Result<ResolvedImage, FindImageError> {
-        Err(FindImageError::NoContainers)
-    }
-
-    async fn check_login(&self, _: &str, _: &NewLogin) -> LoginCheck {
-        LoginCheck::Unknown("this node has no container engine".to_owned())
     }
 }
 
@@ -77,27 +58,13 @@ pub(crate) struct EngineAdvice(pub(crate) Arc<DockerRuntime>);
 #[async_trait]
 impl backends::EngineCheck for EngineAdvice {
     async fn warnings(&self) -> Option<Vec<EngineWarning>> {
-        Some(
-            self.0
-                .advice()
-                .await
-                .ok()?
-                .into_iter()
-                .map(|Advice { text, fix }| EngineWarning { text, fix })
-                .collect(),
-        )
+        let advice = self.0.advice().await.ok()?;
+        Some(advice.into_iter().map(|Advice { text, fix }| EngineWarning { text, fix }).collect())
     }
 }
 
-pub(crate) struct BuildLogAdapter {
-    logs: BuildLogs,
-}
-
-impl BuildLogAdapter {
-    pub(crate) fn new(logs: BuildLogs) -> Self {
-        Self { logs }
-    }
-}
+/// Holds `None` on nodes that run local processes.
+pub(crate) struct BuildLogAdapter(pub(crate) Option<BuildLogs>);
 
 impl backends::BuildLogs for BuildLogAdapter {
     fn lines(
@@ -106,29 +73,18 @@ impl backends::BuildLogs for BuildLogAdapter {
         follow: bool,
         tail: u32,
     ) -> Option<BoxStream<'static, InstanceLogLine>> {
-        if !self.logs.has_log(deployment) {
-            return None;
-        }
+        let logs = self.0.as_ref().filter(|logs| logs.has_log(deployment))?;
         let until = if follow { Until::Exited } else { Until::Now };
         let tail = match tail {
             0 => usize::MAX,
             tail => usize::try_from(tail).unwrap_or(usize::MAX),
         };
-        let lines = self.logs.lines(deployment, tail, until);
+        let lines = logs.lines(deployment, tail, until);
         // End the stream at the first read error.
         let lines = lines
             .take_while(|line| std::future::ready(line.is_ok()))
             .filter_map(|line| async { line.ok().map(|line| line_to_proto(0, line)) });
         Some(lines.boxed())
-    }
-}
-
-/// Stub for nodes that do not build images and so have no build logs.
-pub(crate) struct NoopBuildLogs;
-
-impl backends::BuildLogs for NoopBuildLogs {
-    fn lines(&self, _: DeploymentId, _: bool, _: u32) -> Option<BoxStream<'static, InstanceLogLine>> {
-        None
     }
 }
 

@@ -3,11 +3,9 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use temps_agent::store::Store;
 use temps_core::model::{ClusterState, NodeId};
 use temps_identity::NodeIdentity;
 use temps_ledger::Ledger;
@@ -153,7 +151,7 @@ pub(crate) async fn stop_node(
     selection: &runtime::SelectedRuntime,
 ) -> anyhow::Error {
     let (edge_result, applications_result) =
-        tokio::join!(stop_edge(config), stop_applications(config, identity, selection));
+        tokio::join!(stop_edge(config), runtime::remove_all_instances(config, identity, selection));
     for (component, result) in [("edge", edge_result), ("applications", applications_result)] {
         if let Err(error) = result {
             error!(component, error = format!("{error:#}"), "failed to stop component; stop it manually");
@@ -168,13 +166,4 @@ pub(crate) async fn stop_edge(config: &Config) -> Result<()> {
     let pid: i32 = text.trim().parse().context("edge.pid is damaged")?;
     let dir = config.data_dir.clone();
     Ok(tokio::task::spawn_blocking(move || edge::stop(pid, &dir, EDGE_STOP_GRACE)).await?)
-}
-
-async fn stop_applications(
-    config: &Config,
-    identity: &NodeIdentity,
-    selection: &runtime::SelectedRuntime,
-) -> Result<()> {
-    let store = Arc::new(Store::open(temps_edge::EdgeConfig::artifacts_dir(&config.data_dir))?);
-    runtime::remove_all_instances(config, identity, selection, &store).await
 }
