@@ -7,10 +7,11 @@
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use aws_lc_rs::error::Unspecified;
-use aws_lc_rs::hkdf::{HKDF_SHA256, KeyType, Salt};
 use aws_lc_rs::{hmac, rand};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+
+use crate::secret_bytes::hkdf;
 
 const VERSION_LINE: &str = "age-encryption.org/v1";
 const STANZA_TYPE: &str = "X25519";
@@ -43,28 +44,13 @@ impl From<Unspecified> for AgeError {
     }
 }
 
-/// HKDF output length marker for a 32-byte key.
-struct KeyLength32;
-
-impl KeyType for KeyLength32 {
-    fn len(&self) -> usize {
-        32
-    }
-}
-
-fn derive_key(salt: &[u8], secret: &[u8], info: &[u8]) -> Result<[u8; 32], Unspecified> {
-    let mut key = [0; 32];
-    Salt::new(HKDF_SHA256, salt).extract(secret).expand(&[info], KeyLength32)?.fill(&mut key)?;
-    Ok(key)
-}
-
 fn cipher(key: &[u8; 32]) -> Result<LessSafeKey, Unspecified> {
     Ok(LessSafeKey::new(UnboundKey::new(&CHACHA20_POLY1305, key)?))
 }
 
-fn random_bytes<const N: usize>() -> Result<[u8; N], AgeError> {
+fn random_bytes<const N: usize>() -> Result<[u8; N], Unspecified> {
     let mut bytes = [0; N];
-    rand::fill(&mut bytes).map_err(|_| AgeError::EncryptionFailed)?;
+    rand::fill(&mut bytes)?;
     Ok(bytes)
 }
 
@@ -81,32 +67,22 @@ pub(crate) fn public_key(secret: &[u8; 32]) -> Result<[u8; 32], Unspecified> {
 }
 
 /// Encrypts `content` so that only the recipient's secret key can decrypt it.
-pub(crate) fn encrypt(content: &[u8], recipient: &[u8; 32]) -> Result<Vec<u8>, AgeError> {
-    let encryption_error = |_| AgeError::EncryptionFailed;
+pub(crate) fn encrypt(content: &[u8], recipient: &[u8; 32]) -> Result<Vec<u8>, Unspecified> {
     let file_key: [u8; FILE_KEY_LEN] = random_bytes()?;
     let ephemeral_secret: [u8; 32] = random_bytes()?;
-    let ephemeral_key = public_key(&ephemeral_secret).map_err(encryption_error)?;
+    let ephemeral_key = public_key(&ephemeral_secret)?;
     let salt = [&ephemeral_key[..], recipient].concat();
-    let wrap_key = derive_key(
-        &salt,
-        &shared_secret(&ephemeral_secret, recipient).map_err(encryption_error)?,
-        WRAP_KEY_LABEL,
-    )
-    .map_err(encryption_error)?;
+    let wrap_key = hkdf(&salt, &shared_secret(&ephemeral_secret, recipient)?, WRAP_KEY_LABEL);
     let mut body = file_key.to_vec();
     let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
-    cipher(&wrap_key)
-        .map_err(encryption_error)?
-        .seal_in_place_append_tag(nonce, Aad::empty(), &mut body)
-        .map_err(encryption_error)?;
+    cipher(&wrap_key)?.seal_in_place_append_tag(nonce, Aad::empty(), &mut body)?;
     let ephemeral_key = STANDARD_NO_PAD.encode(ephemeral_key);
     let body = STANDARD_NO_PAD.encode(body);
     let header = format!("{VERSION_LINE}\n-> {STANZA_TYPE} {ephemeral_key}\n{body}\n---");
-    let mac = STANDARD_NO_PAD.encode(header_mac(&file_key, header.as_bytes()).map_err(encryption_error)?);
+    let mac = STANDARD_NO_PAD.encode(hmac::sign(&mac_key(&file_key), header.as_bytes()));
 
     let nonce: [u8; FILE_NONCE_LEN] = random_bytes()?;
-    let key = cipher(&derive_key(&nonce, &file_key, b"payload").map_err(encryption_error)?)
-        .map_err(encryption_error)?;
+    let key = cipher(&hkdf(&nonce, &file_key, b"payload"))?;
     let mut file = format!("{header} {mac}\n").into_bytes();
     file.reserve(FILE_NONCE_LEN + content.len() + TAG_LEN * (content.len() / CHUNK_LEN + 1));
     file.extend_from_slice(&nonce);
@@ -119,7 +95,7 @@ pub(crate) fn encrypt(content: &[u8], recipient: &[u8; 32]) -> Result<Vec<u8>, A
         file.extend_from_slice(chunk);
         let tag =
             key.seal_in_place_separate_tag(chunk_nonce(counter, is_last), Aad::empty(), &mut file[start..]);
-        file.extend_from_slice(tag.map_err(encryption_error)?.as_ref());
+        file.extend_from_slice(tag?.as_ref());
         if is_last {
             return Ok(file);
         }
@@ -139,11 +115,11 @@ pub(crate) fn decrypt(file: &[u8], secret: &[u8; 32]) -> Result<Vec<u8>, AgeErro
     let stored_mac = STANDARD_NO_PAD.decode(&rest[1..line_end]).map_err(|_| AgeError::Corrupt)?;
     let text = std::str::from_utf8(header).map_err(|_| AgeError::Corrupt)?;
     let file_key = unwrap_file_key(text, secret)?;
-    hmac::verify(&mac_key(&file_key)?, header, &stored_mac).map_err(|_| AgeError::Corrupt)?;
+    hmac::verify(&mac_key(&file_key), header, &stored_mac).map_err(|_| AgeError::Corrupt)?;
 
     let payload = &rest[line_end + 1..];
     let (nonce, mut ciphertext) = payload.split_at_checked(FILE_NONCE_LEN).ok_or(AgeError::Corrupt)?;
-    let key = cipher(&derive_key(nonce, &file_key, b"payload")?)?;
+    let key = cipher(&hkdf(nonce, &file_key, b"payload"))?;
     let mut content = Vec::with_capacity(ciphertext.len());
     let mut counter = 0;
     loop {
@@ -171,14 +147,10 @@ fn unwrap_file_key(header: &str, secret: &[u8; 32]) -> Result<[u8; FILE_KEY_LEN]
     while let Some(line) = lines.next() {
         let Some(ephemeral_key) = line.strip_prefix("-> X25519 ") else { continue };
         let ephemeral_key = STANDARD_NO_PAD.decode(ephemeral_key).map_err(|_| AgeError::Corrupt)?;
-        let body =
+        let mut body =
             lines.next().and_then(|body| STANDARD_NO_PAD.decode(body).ok()).ok_or(AgeError::Corrupt)?;
-        let wrap_key = derive_key(
-            &[&ephemeral_key[..], &recipient].concat(),
-            &shared_secret(secret, &ephemeral_key)?,
-            WRAP_KEY_LABEL,
-        )?;
-        let mut body = body;
+        let salt = [&ephemeral_key[..], &recipient].concat();
+        let wrap_key = hkdf(&salt, &shared_secret(secret, &ephemeral_key)?, WRAP_KEY_LABEL);
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
         if let Ok(key) = cipher(&wrap_key)?.open_in_place(nonce, Aad::empty(), &mut body) {
             return <[u8; FILE_KEY_LEN]>::try_from(&*key).map_err(|_| AgeError::Corrupt);
@@ -187,12 +159,8 @@ fn unwrap_file_key(header: &str, secret: &[u8; 32]) -> Result<[u8; FILE_KEY_LEN]
     Err(AgeError::WrongKey)
 }
 
-fn mac_key(file_key: &[u8]) -> Result<hmac::Key, Unspecified> {
-    Ok(hmac::Key::new(hmac::HMAC_SHA256, &derive_key(b"", file_key, b"header")?))
-}
-
-fn header_mac(file_key: &[u8], header: &[u8]) -> Result<hmac::Tag, Unspecified> {
-    Ok(hmac::sign(&mac_key(file_key)?, header))
+fn mac_key(file_key: &[u8]) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, &hkdf(b"", file_key, b"header"))
 }
 
 /// Builds a chunk's nonce: an 11-byte big-endian counter followed by a last-chunk flag.

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use aws_lc_rs::rand;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
@@ -11,11 +10,10 @@ use rcgen::{
 use rustls_pki_types::CertificateSigningRequestDer;
 use temps_core::model::NodeId;
 use time::{Duration, OffsetDateTime};
-use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::csr;
 use crate::error::IdentityError;
-use crate::subject::{CLUSTER_DNS_NAME, node_name, pem_to_der};
+use crate::subject::{CLUSTER_DNS_NAME, node_name};
+use crate::{csr, secret_bytes};
 
 /// Lifetime of a CA. `temps cluster rotate-ca` must be run before it expires.
 const CA_VALIDITY: Duration = Duration::days(30 * 365);
@@ -101,10 +99,9 @@ impl ClusterCa {
     }
 
     pub(crate) fn check_key_matches(&self) -> Result<(), IdentityError> {
-        let der = pem_to_der("the CA certificate", &self.cert_pem)?;
-        let (_, cert) =
-            X509Certificate::from_der(&der).map_err(|e| IdentityError::damaged("the CA certificate", e))?;
-        if csr::fingerprint_of_spki(cert.public_key().raw) == csr::fingerprint_of_key(&self.key_pem)? {
+        if csr::fingerprint_of_cert("the CA certificate", &self.cert_pem)?
+            == csr::fingerprint_of_key(&self.key_pem)?
+        {
             Ok(())
         } else {
             Err(IdentityError::Mismatch("the CA certificate does not match the CA key".to_owned()))
@@ -124,8 +121,7 @@ fn params_valid_for(validity: Duration) -> CertificateParams {
 
 /// Generates a random, positive serial number of at most 20 bytes, as RFC 5280 section 4.1.2.2 requires.
 fn random_serial() -> SerialNumber {
-    let mut bytes = [0; 16];
-    rand::fill(&mut bytes).expect("the operating system provides random bytes");
+    let mut bytes: [u8; 16] = secret_bytes::random();
     bytes[0] = bytes[0] & 0x7f | 0x40;
     SerialNumber::from_slice(&bytes)
 }

@@ -5,11 +5,12 @@ use std::{fs, io};
 
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use sha2::{Digest, Sha256};
-use x509_parser::prelude::{FromDer, X509CertificationRequest};
+use x509_parser::prelude::{FromDer, X509Certificate, X509CertificationRequest};
 
 use crate::error::IdentityError;
 use crate::files::{self, FileMode};
 use crate::store::{self, NODE_KEY_FILE};
+use crate::subject::pem_to_der;
 
 /// Generates a key pair and a CSR for it. Returns the DER request and the PEM key.
 ///
@@ -63,7 +64,13 @@ pub fn csr_fingerprint(csr_der: &[u8]) -> Result<String, IdentityError> {
     Ok(fingerprint_of_spki(csr.certification_request_info.subject_pki.raw))
 }
 
-pub(crate) fn fingerprint_of_spki(spki_der: &[u8]) -> String {
+pub(crate) fn fingerprint_of_cert(subject: &'static str, pem: &str) -> Result<String, IdentityError> {
+    let der = pem_to_der(subject, pem)?;
+    let (_, cert) = X509Certificate::from_der(&der).map_err(|e| IdentityError::damaged(subject, e))?;
+    Ok(fingerprint_of_spki(cert.public_key().raw))
+}
+
+fn fingerprint_of_spki(spki_der: &[u8]) -> String {
     hex::encode(Sha256::digest(spki_der))
 }
 

@@ -17,6 +17,7 @@ pub mod recovery;
 pub mod recovery_files;
 pub mod resolver;
 pub mod seal;
+mod secret_bytes;
 mod store;
 mod subject;
 pub mod tls;

@@ -4,9 +4,7 @@
 
 use std::fmt;
 
-use sha2::{Digest, Sha256};
 use temps_core::model::NodeId;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::ca::ClusterCa;
 use crate::csr::{self, generate_csr};
@@ -79,10 +77,7 @@ impl NodeIdentity {
     /// # Errors
     /// [`IdentityError::Damaged`] if the node's certificate is malformed.
     pub fn fingerprint(&self) -> Result<String, IdentityError> {
-        let der = pem_to_der("the node's certificate", &self.cert_pem)?;
-        let (_, cert) = X509Certificate::from_der(&der)
-            .map_err(|e| IdentityError::damaged("the node's certificate", e))?;
-        Ok(hex::encode(Sha256::digest(cert.public_key().raw)))
+        csr::fingerprint_of_cert("the node's certificate", &self.cert_pem)
     }
 
     /// Checks that the node ID, certificates and keys are consistent with each other.

@@ -7,12 +7,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
-use aws_lc_rs::rand;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, UnparsedPublicKey};
 use bech32::{Bech32, Hrp};
 
 use crate::age::{self, AgeError};
+use crate::secret_bytes;
 
 const SECRET_KEY_PREFIX: &str = "age-secret-key-";
 const PUBLIC_KEY_PREFIX: &str = "age";
@@ -43,9 +42,7 @@ impl fmt::Debug for RecoverySecret {
 impl RecoverySecret {
     #[must_use]
     pub fn random() -> Self {
-        let mut secret = [0; 32];
-        rand::fill(&mut secret).expect("the operating system provides random bytes");
-        Self(secret)
+        Self(secret_bytes::random())
     }
 
     /// Returns the key as text for the operator to store. Never log it.
@@ -87,10 +84,7 @@ impl RecoverySecret {
 
     /// Derives a separate signing key, so that no key is used for both encryption and signing.
     fn signing_key(&self) -> Ed25519KeyPair {
-        let mut seed = [0; 32];
-        let secret = Salt::new(HKDF_SHA256, b"temps recovery").extract(&self.0);
-        let result = secret.expand(&[b"signature"], HKDF_SHA256).and_then(|okm| okm.fill(&mut seed));
-        result.expect("SHA-256 output is 32 bytes");
+        let seed = secret_bytes::hkdf(b"temps recovery", &self.0, b"signature");
         Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes are a valid Ed25519 seed")
     }
 }
@@ -115,7 +109,8 @@ impl FromStr for RecoverySecret {
 /// # Errors
 /// [`AgeError::EncryptionFailed`] if `recipient` is not a valid public key.
 pub fn encrypt(content: &[u8], recipient: &str) -> Result<Vec<u8>, AgeError> {
-    age::encrypt(content, &decode_key(PUBLIC_KEY_PREFIX, recipient).ok_or(AgeError::EncryptionFailed)?)
+    let recipient = decode_key(PUBLIC_KEY_PREFIX, recipient).ok_or(AgeError::EncryptionFailed)?;
+    age::encrypt(content, &recipient).map_err(|_| AgeError::EncryptionFailed)
 }
 
 /// Returns whether `signature` is a valid signature of `text` for the public key `verifier`.

@@ -7,13 +7,11 @@
 use std::fmt;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
-use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
-use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use temps_core::model::{Redacted, VolumeKeyId};
 
-use crate::NodeIdentity;
+use crate::{NodeIdentity, secret_bytes};
 
 /// Version prefix of encrypted secrets.
 const FORMAT_PREFIX: &str = "v1:";
@@ -57,21 +55,14 @@ impl Seal {
 
     #[must_use]
     pub fn from_ca_key(key_pem: &str) -> Self {
-        let mut key = [0; 32];
-        let secret = Salt::new(HKDF_SHA256, b"temps seal").extract(key_pem.as_bytes());
-        let result = secret.expand(&[b"v1"], HKDF_SHA256).and_then(|okm| okm.fill(&mut key));
-        result.expect("SHA-256 output is 32 bytes");
-        Self { key }
+        Self { key: secret_bytes::hkdf(b"temps seal", key_pem.as_bytes(), b"v1") }
     }
 
     /// Derives secret bytes for `purpose`. The result is the same on every node and cannot be guessed outside
     /// the cluster.
     #[must_use]
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
-        let mut secret = [0; 32];
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.key);
-        secret.copy_from_slice(hmac::sign(&key, purpose.as_bytes()).as_ref());
-        secret
+        secret_bytes::hmac(&self.key, purpose)
     }
 
     /// Derives a password for the restic repositories that hold volume backups. The result for a given `key`

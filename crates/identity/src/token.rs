@@ -6,11 +6,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use aws_lc_rs::{hmac, rand};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
+
+use crate::secret_bytes;
 
 /// SHA-256 of a cluster's CA certificate in DER.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -51,21 +52,6 @@ struct Parts {
 }
 
 impl Parts {
-    fn random(fingerprint: Fingerprint) -> Self {
-        let mut secret = [0; 32];
-        rand::fill(&mut secret).expect("the operating system provides random bytes");
-        Self { fingerprint, secret }
-    }
-
-    /// Derives the secret deterministically from `key` and `context`. It cannot be computed without the key.
-    fn derived(fingerprint: Fingerprint, key: &[u8], context: &str) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-        let tag = hmac::sign(&key, context.as_bytes());
-        let mut secret = [0; 32];
-        secret.copy_from_slice(tag.as_ref());
-        Self { fingerprint, secret }
-    }
-
     fn parse(text: &str, kind: &'static str) -> Result<Self, TokenError> {
         let parts: Vec<&str> = text.trim().split('.').collect();
         let [prefix, fingerprint, secret] = parts[..] else {
@@ -121,14 +107,15 @@ macro_rules! token {
 
             #[must_use]
             pub fn random(cluster: Fingerprint) -> Self {
-                Self(Parts::random(cluster))
+                Self(Parts { fingerprint: cluster, secret: secret_bytes::random() })
             }
 
             /// Derives a token from `context`. The result is the same on every retry and on every node that
             /// has `key`, and cannot be computed without `key`.
             #[must_use]
             pub fn derived(cluster: Fingerprint, key: &[u8], context: &str) -> Self {
-                Self(Parts::derived(cluster, key, &format!("{} {context}", Self::PREFIX)))
+                let secret = secret_bytes::hmac(key, &format!("{} {context}", Self::PREFIX));
+                Self(Parts { fingerprint: cluster, secret })
             }
 
             /// Returns the CA fingerprint of the token's cluster.
