@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use temps_core::text;
-use temps_wire::client::{Api, Client};
-use temps_wire::proto::{Deployment, Domain, ListDomainsRequest, ListDomainsResponse, Node, StatusRequest};
+use temps_wire::client::Client;
+use temps_wire::proto::{
+    Deployment, Domain, ListDomainsRequest, ListDomainsResponse, ListNodesRequest, Node, StatusRequest,
+};
 use temps_wire::states::NodeState;
 use tokio::time::timeout;
 
-use crate::connection::fetch_nodes;
 use crate::timeline::now_ms;
 
 /// Kept short because the URLs are only informational.
@@ -53,16 +54,19 @@ impl<'a> Site<'a> {
 
 async fn fetch_addresses(client: &Client, site: Site<'_>) -> Option<Addresses> {
     let Site { project, environment, path_prefix } = site;
-    let status = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };
-    let domains = ListDomainsRequest { project: project.to_owned(), environment: environment.to_owned() };
-    let (status, nodes, domains) = tokio::join!(
-        client.send(&status, Api::status),
-        fetch_nodes(client),
-        client.send(&domains, Api::list_domains)
-    );
+    let status_call = client.call(|mut api| {
+        let request = StatusRequest { project: project.to_owned(), environment: environment.to_owned() };
+        async move { api.status(request).await }
+    });
+    let nodes_call = client.call(|mut api| async move { api.list_nodes(ListNodesRequest {}).await });
+    let domains_call = client.call(|mut api| {
+        let request = ListDomainsRequest { project: project.to_owned(), environment: environment.to_owned() };
+        async move { api.list_domains(request).await }
+    });
+    let (status, nodes, domains) = tokio::join!(status_call, nodes_call, domains_call);
     let hosts = status.ok()?.environments.into_iter().next()?.hosts;
     let domains = domains.unwrap_or_default();
-    let urls = build_urls(&hosts, path_prefix, &nodes.ok()?, &domains).join(" and ");
+    let urls = build_urls(&hosts, path_prefix, &nodes.ok()?.nodes, &domains).join(" and ");
     Some(Addresses { urls, pending_certificates: pending_certificates(&domains, now_ms()) })
 }
 
