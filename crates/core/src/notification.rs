@@ -295,8 +295,37 @@ fn describe_deployment(
             lines.push(format!("Next: {}", subject.suggested_commands(stage).join(", ")));
             subject.failure_message(stage)
         }
-        // The other topics report no stage of the deployment, and keep the event's own text.
-        _ => return,
+        Topic::NodeLost
+        | Topic::NodeReturned
+        | Topic::NodeDrained
+        | Topic::NodeRemoved
+        | Topic::QuorumAtRisk
+        | Topic::CertificateFailed
+        | Topic::CertificateExpiring
+        | Topic::DiskLow
+        | Topic::BackupFailed
+        | Topic::AppDown
+        | Topic::AppRecovered
+        | Topic::OutOfMemory
+        | Topic::JobFailed
+        | Topic::JobMissed
+        | Topic::VolumeFailed
+        | Topic::DatabaseFailover
+        | Topic::DatabaseDegraded
+        | Topic::DatabaseRecovered
+        | Topic::NodeDegraded
+        | Topic::NodeRecovered
+        | Topic::QuorumLost
+        | Topic::QuorumRestored
+        | Topic::AddressFailed
+        | Topic::Blocked
+        | Topic::Unblocked
+        | Topic::WorkerErrors
+        | Topic::Problem
+        | Topic::Warning
+        | Topic::Resolved
+        | Topic::PreviewRemoved
+        | Topic::Test => return,
     };
     notification.details = lines;
     let reason = sanitize(&reason.unwrap_or_default(), MAX_LINE_CHARS);

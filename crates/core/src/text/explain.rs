@@ -37,8 +37,14 @@ pub fn timeline(state: &ClusterState, instance: &Instance) -> Vec<TimelineLine> 
     ];
     for (kind, decision) in decisions {
         let Some(Decision { index, wall_time, reason }) = decision else { continue };
-        let text = describe_decision(state, instance, kind, reason);
-        lines.push(((*index, 0), TimelineLine { wall_time: *wall_time, kind: kind.as_str(), text }));
+        lines.push((
+            (*index, 0),
+            TimelineLine {
+                wall_time: *wall_time,
+                kind: kind.as_str(),
+                text: describe_decision(state, instance, kind, reason),
+            },
+        ));
     }
     let start_index = instance.decisions.started.as_ref().map_or(0, |decision| decision.index);
     let events = state.events.range(EventId { index: start_index, position: 0 }..);
@@ -89,8 +95,61 @@ fn describe_event(
         EventKind::DrainTimedOut { .. } => EventType::DrainTimedOut,
         EventKind::Removed { .. } => EventType::Removed,
         EventKind::Crashed { .. } => EventType::Crashed,
-        // `EventKind::properties` gives no other event an instance as its subject.
-        _ => return None,
+        EventKind::Accepted { .. }
+        | EventKind::Building { .. }
+        | EventKind::BuildPostponed { .. }
+        | EventKind::Storing { .. }
+        | EventKind::Built { .. }
+        | EventKind::AssetsArchived { .. }
+        | EventKind::AssetsPurged { .. }
+        | EventKind::TrafficShifted { .. }
+        | EventKind::Paused { .. }
+        | EventKind::Resumed { .. }
+        | EventKind::Promoted { .. }
+        | EventKind::Analyzed { .. }
+        | EventKind::Failed { .. }
+        | EventKind::Unserved { .. }
+        | EventKind::AppDown { .. }
+        | EventKind::AppRecovered { .. }
+        | EventKind::OutOfMemory { .. }
+        | EventKind::Machine { .. }
+        | EventKind::JobProblem { .. }
+        | EventKind::VolumeTaskFailed { .. }
+        | EventKind::VolumesReplaced { .. }
+        | EventKind::Migration { .. }
+        | EventKind::Database { .. }
+        | EventKind::Target { .. }
+        | EventKind::VolumeMissing { .. }
+        | EventKind::Data { .. }
+        | EventKind::Watching { .. }
+        | EventKind::Reverting { .. }
+        | EventKind::Ended { .. }
+        | EventKind::Scaled { .. }
+        | EventKind::Asleep
+        | EventKind::Awake
+        | EventKind::Stopped { .. }
+        | EventKind::Started { .. }
+        | EventKind::DomainsSkipped { .. }
+        | EventKind::SettingsChanged(_)
+        | EventKind::DomainAdded { .. }
+        | EventKind::DomainRemoved { .. }
+        | EventKind::CertificateIssued { .. }
+        | EventKind::CertificateRemoved { .. }
+        | EventKind::CertificateFailed { .. }
+        | EventKind::CertificateExpiring { .. }
+        | EventKind::BackupFailed { .. }
+        | EventKind::MaintenanceStarted { .. }
+        | EventKind::MaintenanceEnded { .. }
+        | EventKind::NodeLost { .. }
+        | EventKind::QuorumAtRisk { .. }
+        | EventKind::DiskLow { .. }
+        | EventKind::NodeReturned { .. }
+        | EventKind::NodeJoined { .. }
+        | EventKind::NodeCordoned { .. }
+        | EventKind::NodeUncordoned { .. }
+        | EventKind::NodeDraining { .. }
+        | EventKind::NodeDrained { .. }
+        | EventKind::NodeRemoved { .. } => return None,
     };
     let concerns_instance = event.instance().is_some_and(|(id, _)| id == instance.id);
     concerns_instance.then(|| (kind, format!("{}{}", line(), removal_suffix(event, instance.exit.as_ref()))))
