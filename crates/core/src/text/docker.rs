@@ -57,10 +57,9 @@ impl DockerMessage {
     }
 }
 
-/// Returns the exit code in the error of a build step, from the classic builder or from BuildKit.
+/// Returns the exit code in the error of a BuildKit step.
 #[must_use]
 pub fn step_exit_code(message: &str) -> Option<i64> {
-    let prefixes = ["returned a non-zero code: ", "exit code: "];
-    let (_, code) = prefixes.iter().find_map(|prefix| message.rsplit_once(prefix))?;
+    let (_, code) = message.rsplit_once("exit code: ")?;
     code.trim().parse().ok()
 }
