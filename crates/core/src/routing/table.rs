@@ -57,7 +57,25 @@ impl Table {
     /// Whether two tables are the same to an edge, ignoring `index` and `version`.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
-        *self == Self { index: self.index, version: self.version, ..other.clone() }
+        let Self {
+            index: _,
+            version: _,
+            node,
+            routes,
+            peers,
+            peers_complete,
+            challenges,
+            names,
+            services,
+            out_of_service,
+            lost_peers,
+            report_request,
+        } = self;
+        (node, peers_complete, routes, peers)
+            == (&other.node, &other.peers_complete, &other.routes, &other.peers)
+            && (*out_of_service, *report_request) == (other.out_of_service, other.report_request)
+            && *lost_peers == other.lost_peers
+            && (challenges, names, services) == (&other.challenges, &other.names, &other.services)
     }
 }
 
