@@ -98,7 +98,24 @@ pub(crate) fn merge_reports(local_report: EdgeReport, previous_report: Option<&E
 pub(crate) fn report_delta(report: &EdgeReport, previous: &EdgeReport) -> EdgeReport {
     let traffic = diff(&report.traffic, &previous.traffic);
     let in_flight_by_release = diff(&report.in_flight_by_release, &previous.in_flight_by_release);
-    EdgeReport { traffic, in_flight_by_release, ..report.clone() }
+    let in_flight = report.in_flight.clone();
+    let waiting_requests = report.waiting_requests.clone();
+    let unreachable_peers = report.unreachable_peers.clone();
+    let suspect_peers = report.suspect_peers.clone();
+    let stalled_instances = report.stalled_instances.clone();
+    EdgeReport {
+        traffic,
+        in_flight_by_release,
+        in_flight,
+        waiting_requests,
+        unreachable_peers,
+        suspect_peers,
+        stalled_instances,
+        busy_instances: report.busy_instances.clone(),
+        write_errors: report.write_errors.clone(),
+        names_error: report.names_error.clone(),
+        ..*report
+    }
 }
 
 /// Returns the entries that changed. Removed entries get the default value.
