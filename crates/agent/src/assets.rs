@@ -46,6 +46,8 @@ pub(crate) struct AssetCollector {
     pub(crate) instance: InstanceId,
     pub(crate) client: AssetClient,
     pub(crate) task: ArchiveTask,
+    /// Whether a linked database is failing at the moment.
+    pub(crate) is_excused: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl AssetCollector {
@@ -56,12 +58,15 @@ impl AssetCollector {
     }
 
     /// Returns the HTTP status of the home page. Retries after a 5xx response until the warm-up period is
-    /// over. Returns `None` if a request fails.
+    /// over. That period pauses while a linked database is failing. Returns `None` if a request fails.
     async fn home_status(&self) -> Option<u16> {
-        let deadline = Instant::now() + Duration::from_millis(self.task.warm_up);
+        let mut deadline = Instant::now() + Duration::from_millis(self.task.warm_up);
         let path = format!("{}/", self.task.path_prefix);
         loop {
             let status = self.client.fetch_status(self.upstream_path(&path)).await.ok()?;
+            if (self.is_excused)() {
+                deadline = deadline.max(Instant::now()) + HOME_PAGE_INTERVAL;
+            }
             if !status.is_server_error() || Instant::now() >= deadline {
                 return Some(status.as_u16());
             }
@@ -250,4 +255,40 @@ struct AssetLinks {
     same_host_paths: BTreeSet<String>,
     /// The error from fetching the home page, if any.
     error: Option<io::Error>,
+}
+
+#[cfg(test)]
+mod tests {
+    use temps_core::model::Protocol;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::testing::fakes::FakeRuntime;
+
+    #[tokio::test]
+    async fn home_page_is_checked_again_after_a_failover() {
+        for (is_excused, expected) in [(false, 500), (true, 200)] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            tokio::spawn(async move {
+                for status in [500, 200] {
+                    let mut head = BufReader::new(listener.accept().await.unwrap().0).lines();
+                    while !head.next_line().await.unwrap().unwrap().is_empty() {}
+                    let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n");
+                    head.get_mut().write_all(response.as_bytes()).await.unwrap();
+                }
+            });
+            let directory = tempfile::tempdir().unwrap();
+            let collector = AssetCollector {
+                runtime: FakeRuntime::new(),
+                store: Arc::new(Store::open(directory.path().to_owned()).unwrap()),
+                instance: InstanceId(1),
+                client: AssetClient { address, host: "shop".to_owned(), protocol: Protocol::Http1 },
+                task: ArchiveTask::default(),
+                is_excused: Box::new(move || is_excused),
+            };
+            assert_eq!(collector.home_status().await, Some(expected));
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 mod backup_move;
 pub mod copies;
-pub(crate) mod failover;
+pub mod failover;
 pub mod health;
 pub mod logins;
 pub mod migrations;

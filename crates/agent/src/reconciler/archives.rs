@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use temps_core::command::{ArchiveResult, Observation};
+use temps_core::databases::failover;
 use temps_core::model::InstanceId;
 use tokio::task::AbortHandle;
 
@@ -75,6 +76,7 @@ impl Reconciler {
             else {
                 continue;
             };
+            let (ledger, environment) = (Arc::clone(&self.ledger), instance_task.instance.environment);
             let collector = AssetCollector {
                 runtime: Arc::clone(&self.runtime),
                 store: Arc::clone(&self.store),
@@ -85,6 +87,9 @@ impl Reconciler {
                     protocol: instance_task.process.protocol,
                 },
                 task: archive.clone(),
+                is_excused: Box::new(move || {
+                    failover::affects_requests(&ledger.state(), environment, ledger.now())
+                }),
             };
             let id = *id;
             let event_tx = self.event_tx.clone();

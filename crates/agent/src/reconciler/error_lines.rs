@@ -74,7 +74,11 @@ impl Reconciler {
         for (&id, task) in workers {
             let deployment =
                 state.active_deployment(task.instance.environment).filter(|d| d.watches_error_lines());
-            let Some(deployment) = deployment.map(|d| d.id) else { continue };
+            let Some(deployment) = deployment else { continue };
+            // Leave out what a new worker has logged up to the end of an excuse.
+            let excuse = state.environments.get(&deployment.environment).and_then(|e| e.excuse);
+            let excuse = excuse.filter(|_| task.instance.deployment == Some(deployment.id));
+            let deployment = deployment.id;
             let count = known.remove(&id).filter(|count| count.deployment == deployment);
             let mut count = count.unwrap_or(WorkerCount { deployment, due_at: now, task: None, lines: None });
             if now >= count.due_at
@@ -83,10 +87,13 @@ impl Reconciler {
             {
                 count.due_at = now + COUNT_INTERVAL;
                 let age = self.ledger.now().saturating_sub(task.instance.created_at);
+                let window = excuse.map_or(ERROR_LINE_WINDOW, |excuse| {
+                    self.ledger.now().saturating_sub(excuse.workers_count_from()).min(ERROR_LINE_WINDOW)
+                });
                 let runtime = Arc::clone(&self.runtime);
                 let event_tx = self.event_tx.clone();
                 count.task = Some(self.tasks.spawn(async move {
-                    if let Some(lines) = read(&*runtime, id, age).await {
+                    if let Some(lines) = read(&*runtime, id, age, window).await {
                         let _ = event_tx.send(Event::ErrorLinesCounted(id, lines));
                     }
                 }));
@@ -105,9 +112,14 @@ impl Reconciler {
     }
 }
 
-/// Counts an instance's recent error lines. Returns `None` rather than zero if its log is unreadable, because
-/// zero would wrongly suggest that the release logs no errors.
-async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Option<ErrorLines> {
+/// Counts an instance's error lines of the last `window`. Returns `None` rather than zero if its log is unreadable,
+/// because zero would wrongly suggest that the release logs no errors.
+async fn read(
+    runtime: &dyn Runtime,
+    id: InstanceId,
+    instance_age: Millis,
+    window: Millis,
+) -> Option<ErrorLines> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX);
     // Secrets need no mask here, because only the count leaves this function.
@@ -121,10 +133,8 @@ async fn read(runtime: &dyn Runtime, id: InstanceId, instance_age: Millis) -> Op
         oldest_age = oldest_age.max(age);
         // Skip indented lines, so that an error with a stack trace counts once.
         let is_indented = line.bytes.first().is_some_and(u8::is_ascii_whitespace);
-        count += u64::from(
-            age <= ERROR_LINE_WINDOW && !is_indented && LogLevel::detect(&line.bytes) == LogLevel::Error,
-        );
+        count += u64::from(age < window && !is_indented && LogLevel::detect(&line.bytes) == LogLevel::Error);
     }
     let covered_time = if line_count == MAX_LINES { oldest_age } else { instance_age };
-    Some(ErrorLines { count, duration: covered_time.min(ERROR_LINE_WINDOW) })
+    Some(ErrorLines { count, duration: covered_time.min(window) })
 }

@@ -264,7 +264,7 @@ impl Ledger for FakeLedger {
         BTreeMap::new()
     }
     fn now(&self) -> Millis {
-        0
+        self.state.lock().clock
     }
 }
 

@@ -20,7 +20,8 @@ pub(crate) fn affects(state: &ClusterState, environment: EnvironmentId, now: Mil
 ///
 /// After the loss of a standby's machine, requests can still fail when another standby has taken over, which ends
 /// [`affects`]. So any copy's lost machine counts too, but only briefly, because a bad release keeps serving meanwhile.
-pub(crate) fn affects_requests(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
+#[must_use]
+pub fn affects_requests(state: &ClusterState, environment: EnvironmentId, now: Millis) -> bool {
     let has_lost_machine = |view: DatabaseView<'_>| {
         let is_gone =
             |id| view.node(id).is_some_and(|node| node.unreachable || node.status == NodeStatus::Lost);

@@ -2,8 +2,7 @@
 
 use crate::apply::ApplyContext;
 use crate::databases::failover;
-use crate::model::{EnvironmentId, Evidence};
-use crate::rollout::analysis::has_control_group;
+use crate::model::{ClusterState, Deployment, EnvironmentId, Evidence, Phase};
 
 impl ApplyContext<'_> {
     /// Discards all evidence against an environment's release if a linked database is failing.
@@ -18,4 +17,13 @@ impl ApplyContext<'_> {
         self.state.environments.get_mut(&id)?.probation.as_mut()?.evidence = Evidence::tolerating_blips();
         Some(())
     }
+}
+
+/// Whether the rollout is holding at a canary step. The previous release then serves alongside the new one,
+/// as a control group.
+fn has_control_group(state: &ClusterState, deployment: &Deployment) -> bool {
+    let mut instances = state.instances_in(deployment.environment);
+    deployment.phase == Phase::Stepping
+        && deployment.progress.values().any(|progress| progress.hold_until.is_some())
+        && instances.any(|i| i.is_serving() && Some(i.release) == deployment.from)
 }

@@ -9,7 +9,7 @@ use crate::model::{
     Cause, ClusterState, Deployment, Environment, Finding, Instance, MAX_EXCUSE_TIME, Millis, Phase,
     Probation, Progress, Release, Verdict,
 };
-use crate::rollout::analysis::{Analysis, has_control_group};
+use crate::rollout::analysis::Analysis;
 use crate::rollout::visitors;
 use crate::sort;
 
@@ -107,9 +107,8 @@ impl<'a> Watch<'a> {
                 // If automatic rollback is disabled, ignore failing requests and workers until the release is
                 // live. The rollout completes, and the deployment fails afterwards.
                 let is_judged = !deployment.no_rollback || deployment.phase == Phase::Watching;
-                let counts_requests = is_judged && (!self.is_excused || has_control_group(state, deployment));
                 instances::instance_failure(state, deployment, release, now)
-                    .or_else(|| self.request_failure().filter(|_| counts_requests))
+                    .or_else(|| self.request_failure().filter(|_| is_judged && !self.is_excused))
                     .or_else(|| self.worker_errors(deployment).filter(|_| is_judged))
             }
             Record::Probation(_) => {

@@ -74,7 +74,8 @@ pub(super) fn end(
     };
     let (id, cause) = (deployment.to, Cause::Traffic { finding });
     let stay = Action::Retarget { from: id, to: id, change: TargetChange::Return, cause: cause.clone() };
-    if finding.window.is_none() {
+    // Blame the release only for the requests since it went live, and only if no database can have failed them.
+    if finding.window.is_none() || deployment.evidence.was_excused {
         return vec![stay];
     }
     let previous = deployment.from.filter(|previous| *previous != id && !state.verdict(*previous).is_bad());

@@ -72,15 +72,6 @@ pub(crate) fn record(deployment: &mut Deployment, rules: &RollbackRules, delta: 
     }
 }
 
-/// Whether the rollout is holding at a canary step. The previous release then serves alongside the new one,
-/// as a control group.
-pub(crate) fn has_control_group(state: &ClusterState, deployment: &Deployment) -> bool {
-    let mut instances = state.instances_in(deployment.environment);
-    deployment.phase == Phase::Stepping
-        && deployment.progress.values().any(|progress| progress.hold_until.is_some())
-        && instances.any(|i| i.is_serving() && Some(i.release) == deployment.from)
-}
-
 impl<'a> Analysis<'a> {
     pub(crate) fn of_deployment(deployment: &'a Deployment, rules: &'a RollbackRules) -> Self {
         let analysis = Self {
@@ -116,10 +107,11 @@ impl<'a> Analysis<'a> {
         let Some(previous) = self.previous else { return self };
         self.baseline.add(&self.traffic.baseline_counts(previous));
         // Add the previous release's requests during the deployment to the baseline, except where their
-        // failures would wrongly raise the limit. That happens if the release command caused the failures, or
-        // if the previous release is also the release being judged.
-        // The second exception applies only from log format 21 on, which `tolerates_blips` indicates.
-        if !is_harmed && (previous != self.release || !self.evidence.tolerates_blips) {
+        // failures would wrongly raise the limit. That happens if the release command or a database caused the
+        // failures, or if the previous release is also the release being judged.
+        // The last exception applies only from log format 21 on, which `tolerates_blips` indicates.
+        let is_spoiled = is_harmed || self.evidence.was_excused;
+        if !is_spoiled && (previous != self.release || !self.evidence.tolerates_blips) {
             self.baseline.add(&self.traffic.release_counts(previous));
         }
         // Count all failures in the baseline, including those excused because a single client caused them.

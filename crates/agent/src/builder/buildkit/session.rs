@@ -97,11 +97,12 @@ impl Session {
             request = request.header("X-Docker-Expose-Session-Grpc-Method", method);
         }
         let upgraded_io = grpc::upgrade(engine, request).await?.map_err(|status| {
-let error = format!(
-                "the container engine offers no BuildKit session ({status}), which builds need; use Docker Engine, let any proxy in front of its socket pass `POST /session`, or upgrade Temps"
-);
-Error::DockerStreamError { error }
-})?;
+            let error = format!(
+                "the container engine offers no BuildKit session ({status}), which builds need; use Docker Engine, \
+                 let any proxy in front of its socket pass `POST /session`, or upgrade Temps"
+            );
+            Error::DockerStreamError { error }
+        })?;
         let credentials = Arc::new(credentials);
         let server = tokio::spawn(async move {
             let service = service_fn(move |request| handle_request(Arc::clone(&credentials), request));

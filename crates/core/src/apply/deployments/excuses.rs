@@ -1,8 +1,7 @@
-//! Records the time in which a linked database was failing, and takes it out of a release's watch period.
+//! Records the time in which a linked database was failing, and takes it out of a release's steps and watch period.
 
 use crate::apply::ApplyContext;
-use crate::model::{EnvironmentId, Excuse, Millis};
-use crate::rollout::analysis::has_control_group;
+use crate::model::{EnvironmentId, Excuse, Millis, Phase};
 
 impl ApplyContext<'_> {
     pub(in crate::apply) fn renew_excuse(&mut self, id: EnvironmentId) -> Option<()> {
@@ -15,14 +14,26 @@ impl ApplyContext<'_> {
     }
 
     fn excuse_deployment(&mut self, id: EnvironmentId, excuse: Excuse, added_time: Millis) -> Option<()> {
-        let deployment = self.state.active_deployment(id).filter(|d| !has_control_group(self.state, d))?;
-        let period = self.state.releases.get(&deployment.to)?.spec.rollback.watch;
+        let period = self.state.releases.get(&self.state.active_deployment(id)?.to)?.spec.rollback.watch;
+        let now = self.state.clock;
         let deployment = self.state.active_deployment_mut(id)?;
         deployment.evidence.exclude(excuse, added_time);
-        let end = deployment.watch_until.filter(|_| period > 0 && deployment.awaits_verdict())?;
-        let delay = delay(end, period, excuse, added_time);
-        deployment.watch_until = Some(end.saturating_add(delay));
-        deployment.deadline = deployment.deadline.map(|deadline| deadline.saturating_add(delay));
+        let postponement = if deployment.phase == Phase::Stepping {
+            for progress in deployment.progress.values_mut() {
+                let hold = progress.steps.get(progress.current_step).map_or(0, |step| step.hold);
+                // A hold that is over, perhaps because an operator has promoted its step, stays over.
+                if let Some(end) = progress.hold_until.as_mut().filter(|end| **end > now) {
+                    *end = end.saturating_add(delay(*end, hold, excuse, added_time));
+                }
+            }
+            added_time
+        } else {
+            let end = deployment.watch_until.filter(|_| period > 0 && deployment.awaits_verdict())?;
+            let postponement = delay(end, period, excuse, added_time);
+            deployment.watch_until = Some(end.saturating_add(postponement));
+            postponement
+        };
+        deployment.deadline = deployment.deadline.map(|deadline| deadline.saturating_add(postponement));
         Some(())
     }
 
@@ -35,7 +46,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Returns how much of the `added_time` lies in the watch period that lasts until `end`.
+/// Returns how much of the `added_time` lies in the period that lasts until `end`.
 fn delay(end: Millis, period: Millis, excuse: Excuse, added_time: Millis) -> Millis {
     added_time.min(excuse.until.saturating_add(period).saturating_sub(end))
 }

@@ -314,7 +314,6 @@ impl ApplyContext<'_> {
             return;
         }
         deployment.usual_error_lines = Default::default();
-        deployment.excused_error_lines = Default::default();
         self.close_receipt(id);
         let succeeded = phase == Phase::Succeeded;
         if succeeded {

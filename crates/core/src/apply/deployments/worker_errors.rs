@@ -2,10 +2,7 @@
 
 use crate::apply::ApplyContext;
 use crate::databases::failover;
-use crate::model::{DeploymentId, ErrorJump, ErrorLines, InstanceId, Millis, NodeId, Phase, TargetEvent};
-
-/// How long after an excuse the reports of nodes may still add lines that were logged during it.
-const COUNTING_DELAY: Millis = 10_000;
+use crate::model::{DeploymentId, ErrorJump, ErrorLines, InstanceId, NodeId, Phase, TargetEvent};
 
 impl ApplyContext<'_> {
     /// Records a node's report about the error lines that a worker has logged. Returns `None` if the report
@@ -25,7 +22,7 @@ impl ApplyContext<'_> {
         let is_new = worker.release == deployment.to && worker.deployment == Some(id);
         let (now, excuse) = (self.state.clock, self.state.environments.get(&environment)?.excuse);
         let is_excused = failover::affects_requests(self.state, environment, now)
-            || excuse.is_some_and(|excuse| now < excuse.until.saturating_add(COUNTING_DELAY));
+            || excuse.is_some_and(|excuse| now < excuse.workers_count_from());
         // A baseline from before the excuse stays, because the database's errors would raise it.
         if !is_new && previous.is_some() && excuse.is_some_and(|e| deployment.started_at < Some(e.since)) {
             return None;
@@ -41,16 +38,11 @@ impl ApplyContext<'_> {
             deployment.usual_error_lines.insert(process, lines);
             return Some(());
         }
-        // Nodes keep counting the lines of an excuse for a whole window, so later counts are reduced by them.
-        if is_excused {
-            self.state.deployments.get_mut(&id)?.excused_error_lines.insert(instance, lines.count);
-            return Some(());
-        }
-        let excused = excuse.zip(deployment.excused_error_lines.get(&instance));
-        let lines =
-            excused.map_or(lines, |(excuse, count)| lines.within(now.saturating_sub(excuse.until), *count));
         let factor = self.state.releases.get(&deployment.to)?.spec.rollback.error_rate_factor;
-        if deployment.phase == Phase::Reverting || !lines.is_jump_from(previous.unwrap_or_default(), factor) {
+        if is_excused
+            || deployment.phase == Phase::Reverting
+            || !lines.is_jump_from(previous.unwrap_or_default(), factor)
+        {
             return None;
         }
         let jump = ErrorJump { process, instance, lines, previous };

@@ -299,9 +299,8 @@ impl ApplyContext<'_> {
         id: EnvironmentId,
         report: &TrafficStats,
     ) -> Option<bool> {
-        let deployment = self.state.active_deployment(id)?;
-        let is_evidence = !self.skips_evidence(id) || analysis::has_control_group(self.state, deployment);
-        let deployment = deployment.id;
+        let deployment = self.state.active_deployment(id)?.id;
+        let is_evidence = !self.skips_evidence(id);
         let deployment = self.state.deployments.get_mut(&deployment)?;
         let rules = &self.state.releases.get(&deployment.to)?.spec.rollback;
         let had_reports = deployment.traffic.has_reports();

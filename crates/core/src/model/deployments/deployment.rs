@@ -229,9 +229,6 @@ pub struct Deployment {
     /// baseline. Kept until the deployment ends.
     #[serde(default, skip_serializing_if = "crate::model::is_default")]
     pub usual_error_lines: SmallMap<String, ErrorLines>,
-    /// How many error lines each new worker had logged by the end of an excuse. Kept until the deployment ends.
-    #[serde(default, skip_serializing_if = "crate::model::is_default")]
-    pub excused_error_lines: SmallMap<InstanceId, u64>,
     /// The first new worker that logged far more error lines than the baseline. If that finding is
     /// inconclusive, a later conclusive one replaces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -343,7 +340,6 @@ impl Deployment {
             final_reports: None,
             uncounted_nodes: BTreeSet::new(),
             usual_error_lines: SmallMap::default(),
-            excused_error_lines: SmallMap::default(),
             error_jump: None,
         }
     }

@@ -185,6 +185,9 @@ pub struct Evidence {
     /// When the newest sample began. Recorded from log format 22.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_sample_at: Option<Millis>,
+    /// Whether there has been an [`Excuse`]. The totals of the watch then include the database's failures.
+    #[serde(default, skip_serializing_if = "crate::model::is_default")]
+    pub was_excused: bool,
 }
 
 /// Allowed rates for the new release, in parts per million. `None` means unlimited.
@@ -221,6 +224,7 @@ impl Evidence {
     /// Removes the failures that were counted before the cluster noticed the database's failure. A score that was
     /// suspect before the excuse stays, and does not age during the `added_time`.
     pub(crate) fn exclude(&mut self, excuse: Excuse, added_time: Millis) {
+        self.was_excused = true;
         self.pending_samples.retain(|sample| sample.started_at < excuse.since);
         for score in [&mut self.failing, &mut self.slow, &mut self.regressed] {
             if score.suspect_since.is_some_and(|since| since >= excuse.since) {

@@ -12,6 +12,8 @@ const DETECTION_TIME: Millis = 10_000;
 const RENEWAL_INTERVAL: Millis = 1_000;
 /// Minimum time between two excuses. A shorter gap is too little to judge a release by, so it is excused too.
 const MIN_GAP: Millis = 30_000;
+/// How long after an excuse a node may still report error lines that a worker logged during it.
+const COUNTING_DELAY: Millis = 10_000;
 
 /// A period in which a linked database may have caused an environment's failures. Times are on the cluster clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +36,12 @@ impl Excuse {
     /// whatever the database does, so that a machine that keeps failing cannot protect a bad release.
     pub(crate) fn is_spent(self, now: Millis) -> bool {
         self.until.saturating_sub(self.since) >= MAX_EXCUSE_TIME && self.is_recent(now)
+    }
+
+    /// Returns the time from which the error lines of a new release's workers count.
+    #[must_use]
+    pub fn workers_count_from(self) -> Millis {
+        self.until.saturating_add(COUNTING_DELAY)
     }
 
     fn is_recent(self, now: Millis) -> bool {

@@ -29,14 +29,6 @@ impl ErrorLines {
         self.count.saturating_mul(ERROR_LINE_WINDOW) / self.duration.max(MIN_DURATION)
     }
 
-    /// Returns the lines of the last `duration` milliseconds, given the count at the start of that time.
-    pub(crate) fn within(self, duration: Millis, earlier_count: u64) -> Self {
-        if self.duration <= duration {
-            return self;
-        }
-        Self { count: self.count.saturating_sub(earlier_count), duration }
-    }
-
     /// Returns whether there are far more error lines than in the baseline `usual`. Both the count and the
     /// rate must be higher, because even a short burst has a high rate.
     pub(crate) fn is_jump_from(self, usual: Self, factor: u32) -> bool {

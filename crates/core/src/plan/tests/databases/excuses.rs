@@ -2,8 +2,9 @@
 
 use crate::command::Observation;
 use crate::model::{
-    BaselineTraffic, CopyId, Deployment, DeploymentId, ErrorLines, InstanceId, LatencyHistogram, Millis,
-    NodeId, Phase, ProcessSpec, ReleaseCounts, ReleaseId, Spec, TrafficStats, Verdict, latency_bucket,
+    BaselineTraffic, CanaryStep, CopyId, Deployment, DeploymentId, ErrorLines, InstanceId, LatencyHistogram,
+    Millis, NodeId, Phase, ProcessSpec, ReleaseCounts, ReleaseId, Spec, Strategy, TrafficStats, Verdict,
+    latency_bucket,
 };
 use crate::plan::tests::prepare::build_source;
 use crate::plan::tests::{Cluster, web_spec};
@@ -14,6 +15,8 @@ struct Site {
     cluster: Cluster,
     id: DeploymentId,
     counts: ReleaseCounts,
+    old_counts: ReleaseCounts,
+    has_visitors: bool,
 }
 
 fn spec() -> Spec {
@@ -35,14 +38,26 @@ fn stats(release: ReleaseId, counts: ReleaseCounts) -> TrafficStats {
     TrafficStats { releases: [(release, counts)].into(), ..TrafficStats::default() }
 }
 
+/// Adds the responses that visitors got to the counts of the releases.
+fn with_visitors(mut stats: TrafficStats) -> TrafficStats {
+    stats.traffic.requests = stats.releases.values().map(|counts| counts.requests).sum();
+    stats.traffic.app_errors = stats.releases.values().map(|counts| counts.errors).sum();
+    stats
+}
+
 impl Site {
     fn new(format: u16) -> Self {
-        let mut site = Self::deploying(Cluster::with_database(), format, spec());
+        let site = Self::with_baseline(format, spec());
+        assert_eq!(site.deployment().phase, Phase::Watching);
+        site
+    }
+
+    fn with_baseline(format: u16, spec: Spec) -> Self {
+        let mut site = Self::deploying(Cluster::with_database(), format, spec);
         let baseline = stats(site.deployment().from.unwrap(), responses(1_000, 5));
-        let baseline = BaselineTraffic { duration: 300_000, stats: baseline };
+        let baseline = BaselineTraffic { duration: 300_000, stats: with_visitors(baseline) };
         site.cluster.observe(NodeId(1), Observation::Baseline { deployment: site.id, baseline });
         site.report_traffic();
-        assert_eq!(site.deployment().phase, Phase::Watching);
         site
     }
 
@@ -52,7 +67,8 @@ impl Site {
         (cluster.state.version, cluster.format) = (format, format);
         cluster.deploy_runnable('f', spec);
         let id = cluster.state.deployments.last().unwrap().id;
-        Self { cluster, id, counts: ReleaseCounts::default() }
+        let (counts, old_counts) = Default::default();
+        Self { cluster, id, counts, old_counts, has_visitors: false }
     }
 
     fn deployment(&self) -> &Deployment {
@@ -80,8 +96,10 @@ impl Site {
     }
 
     fn report_traffic(&mut self) {
-        let Deployment { environment, to, .. } = *self.deployment();
-        let stats = stats(to, self.counts.clone());
+        let Deployment { environment, from, to, .. } = *self.deployment();
+        let mut stats = stats(to, self.counts.clone());
+        stats.releases.insert(from.unwrap(), self.old_counts.clone());
+        let stats = if self.has_visitors { with_visitors(stats) } else { stats };
         self.cluster.observe(NodeId(1), Observation::Traffic { environment, stats });
         self.cluster.advance(0);
     }
@@ -211,8 +229,53 @@ fn errors_of_workers_during_a_failover_neither_count_nor_become_the_baseline() {
         site.cluster.advance(8_000);
         site.report_error_lines(site.newest_worker(), 200, 38);
         site.cluster.advance(17_000);
-        site.report_error_lines(site.newest_worker(), 200 + later_errors, 55);
+        // In format 23, nodes count from the end of the excuse.
+        let (count, seconds) =
+            if format == FORMAT_0_18 { (later_errors, 10) } else { (200 + later_errors, 55) };
+        site.report_error_lines(site.newest_worker(), count, seconds);
         site.cluster.advance(0);
         assert_eq!(site.verdict().is_bad(), is_caught, "format {format}, {later_errors} errors");
     }
+}
+
+#[test]
+fn excused_errors_of_the_old_release_do_not_raise_the_limit() {
+    let mut site = Site::new(FORMAT_0_18);
+    site.fail_over();
+    site.old_counts = ReleaseCounts { errors: 400, ..responses(400, 5) };
+    site.serve(20, &errors(20));
+    site.serve(40, &errors(4));
+    assert_eq!(site.deployment().phase, Phase::RolledBack);
+}
+
+#[test]
+fn visitors_excused_failures_fail_the_deployment_without_blaming_its_release() {
+    let mut site = Site::new(FORMAT_0_18);
+    site.has_visitors = true;
+    site.fail_over();
+    site.serve(19, &errors(20));
+    for _ in 0..140 {
+        site.serve(1, &errors(0));
+        assert!(!site.verdict().is_bad());
+    }
+    assert_eq!((site.deployment().phase, site.verdict()), (Phase::Failed, Verdict::Good));
+}
+
+#[test]
+fn failover_extends_a_canary_step_and_hides_no_later_errors() {
+    let mut spec = Spec { processes: web_spec(4).processes, ..spec() };
+    (spec.deploy.strategy, spec.deploy.canary) =
+        (Strategy::Canary, vec![CanaryStep { weight: 25, hold: 30_000 }]);
+    let mut site = Site::with_baseline(FORMAT_0_18, spec);
+    site.serve(15, &errors(0));
+    let deadline = site.deployment().deadline.unwrap();
+    site.fail_over();
+    for _ in 0..19 {
+        site.old_counts.add(&errors(20));
+        site.serve(1, &errors(20));
+    }
+    assert_eq!(site.deployment().phase, Phase::Stepping);
+    assert!(site.deployment().deadline.unwrap() >= deadline + 20_000);
+    site.serve(20, &errors(4));
+    assert_eq!(site.deployment().phase, Phase::RolledBack);
 }
