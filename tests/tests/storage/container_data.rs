@@ -46,7 +46,11 @@ fn unsaved_image_volume_is_named_kept_and_adopted() -> Result {
     let (local, remote) = (json_str(local[0], "id"), remote[0]);
     let adopt = format!("volumes adopt {} -y", json_str(remote, "id"));
 
-    check_refused(&cluster.cli(), &format!("nodes rm {old_node}"), &format!("temps volumes adopt {local}"))?;
+    check_refused(
+        &cluster.cli(),
+        &format!("nodes rm {old_node} -y"),
+        &format!("temps volumes adopt {local}"),
+    )?;
     run(&cluster, "projects create blog")?;
     let stranger = cluster.cli_with_role("admin", &["blog"])?;
     check_eq!(json_list(&stranger.json(&["volumes", "list"])?, "kept").len(), 0, "what another project sees");
