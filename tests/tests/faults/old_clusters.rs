@@ -58,6 +58,8 @@ fn old_cluster_switches_only_with_a_majority_of_new_nodes() -> Result {
     node.restart()?;
     wait::until("the node to say why it waits", DEPLOY_TIMEOUT, || node.log_tail(20).contains(REMEDY))?;
     check_eq!(cluster.log_format()?, 21, "the log format with one new node");
+    let output = cluster.cli_at(&[0]).run(&["status", "--check"])?;
+    check!(output.code != 0 && format!("{}{}", output.stdout, output.stderr).contains(REMEDY), "{output:#?}");
     let node = &mut cluster.nodes[0];
     node.kill()?;
     node.use_binary(&old_binary);
@@ -71,6 +73,32 @@ fn old_cluster_switches_only_with_a_majority_of_new_nodes() -> Result {
     cluster.deploy_ok(&App::quick("v3")?)?;
     cluster.cli().text(&["nodes", "rm", &cluster.nodes[2].name, "--force", "-y"])?;
     cluster.raise_log_format()?;
+    cluster.close()
+}
+
+/// The owner has installed 0.17 everywhere, but has not run `temps cluster upgrade`.
+#[test]
+#[ignore = "needs released programs"]
+fn old_cluster_of_0_17_nodes_switches_for_its_first_new_node() -> Result {
+    let mut cluster = Cluster::start_with_binary(Backend::Processes, &paths::released_binary((0, 16))?)?;
+    cluster.deploy_ok(&App::quick("v1")?)?;
+    let binary = paths::released_binary((0, 17))?;
+    for node in &mut cluster.nodes {
+        node.stop_server(Signal::SIGTERM)?;
+        node.use_binary(&binary);
+    }
+    cluster.use_binary(&binary);
+    cluster.nodes.iter_mut().try_for_each(|node| node.restart())?;
+    cluster.await_settled("hello", 3, "v1")?;
+    check_eq!(cluster.log_format()?, 21, "the log format under 0.17");
+
+    let follower = (cluster.leader()? + 1) % 3;
+    let node = &mut cluster.nodes[follower];
+    node.stop_server(Signal::SIGTERM)?;
+    node.use_binary(&paths::temps_binary()?);
+    node.restart()?;
+    wait::until("log format 22", DEPLOY_TIMEOUT, || cluster.log_format().is_ok_and(|format| format == 22))?;
+    cluster.deploy_ok(&App::quick("v2")?)?;
     cluster.close()
 }
 

@@ -3,6 +3,7 @@
 use super::{Freshness, List, Owner, ProblemKind as Kind, applications};
 use crate::model::{Node, NodeStatus};
 use crate::nodes::{capacity, disk, public_addresses, reach};
+use crate::version::{LogFormat, old_format_error};
 use crate::{text, waits};
 
 const CLUSTER: (Owner, &str) = (Owner::Cluster, "the cluster");
@@ -16,6 +17,13 @@ pub(super) fn add_freshness(list: &mut List<'_>, freshness: Freshness) {
             list.add(Kind::NoQuorum, subject, text, "temps cluster status").explain(
                 "this node cannot reach a majority of the nodes, so bring the others back online; if they are permanently lost, see `--without` in `temps server --help`",
             );
+        }
+        Freshness::Starting(_) if !list.state.format().can_run() => {
+            let text = format!(
+                "this node only replays the log, because {}",
+                old_format_error(list.state.format().0)
+            );
+            list.add(Kind::NodeStarting, subject, text, "temps nodes list");
         }
         Freshness::Starting(node) => {
             let mut serving = list.state.instances_on(node).filter(|instance| instance.is_serving());
@@ -54,9 +62,13 @@ fn add_node(list: &mut List<'_>, node: &Node) {
     let label = format!("node {name}");
     let subject = (Owner::Cluster, label.as_str());
     if node.status == NodeStatus::Lost && node.rebooting.is_none_or(|reboot| reboot.overdue) {
-        list.add(Kind::NodeLost, subject, format!("{label} is lost"), "temps nodes list").explain(format!(
-            "start the machine and run `systemctl start temps` on it, or remove the node with `temps nodes rm {name}`"
-        ));
+        let remedy = if LogFormat::of_program(&node.version).can_run() {
+            "start the machine and run `systemctl start temps` on it"
+        } else {
+            "its version cannot read the cluster's log, so install this version of temps on it"
+        };
+        list.add(Kind::NodeLost, subject, format!("{label} is lost"), "temps nodes list")
+            .explain(format!("{remedy}, or remove the node with `temps nodes rm {name}`"));
     } else if node.rebooting.is_some() {
         list.add(Kind::NodeRebooting, subject, format!("{label} is rebooting"), "temps nodes list");
     }
