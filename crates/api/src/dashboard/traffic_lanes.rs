@@ -356,17 +356,8 @@ pub(super) fn environment_table(
 /// `deployments` is ordered newest first.
 pub(super) fn live_releases_lane(axis: &TimeAxis, deployments: &[Deployment]) -> Option<Lane> {
     let span = axis.span;
-    let mut finished_deployments: Vec<_> =
-        deployments.iter().filter_map(|d| Some((d.ended_ms?, d))).collect();
-    finished_deployments.sort_by_key(|(at, _)| *at);
-    let successful_deployments: Vec<_> =
-        finished_deployments.iter().filter(|(_, d)| d.phase() == Some(Phase::Succeeded)).collect();
-    let first_success = successful_deployments.first()?;
-    let initial_release = first_success.1.from_release.map(|release| (0, release));
-    let release_starts: Vec<_> = initial_release
-        .into_iter()
-        .chain(successful_deployments.iter().map(|(at, d)| (*at, d.release)))
-        .collect();
+    let release_starts = release_starts(deployments);
+    release_starts.first()?;
     let mut svg = String::new();
     let mut descriptions = Vec::new();
     let mut draw_bar = |from: u64, to: u64, class: &str, release: u64, status: &str| {
@@ -393,10 +384,25 @@ pub(super) fn live_releases_lane(axis: &TimeAxis, deployments: &[Deployment]) ->
         let end_ms = release_starts.get(index + 1).map_or(span.to, |(next, _)| *next);
         draw_bar(*from, end_ms, "old", *release, "was live");
     }
-    for (at, d) in finished_deployments.iter().filter(|(_, d)| d.phase() == Some(Phase::RolledBack)) {
-        draw_bar(d.created_ms, *at, "failing", d.release, "was rolled back");
+    for d in deployments.iter().rev().filter(|d| d.phase() == Some(Phase::RolledBack)) {
+        draw_bar(d.created_ms, d.ended_ms.unwrap_or(span.to), "failing", d.release, "was rolled back");
     }
     Some(axis.lane("chart ribbon", "Live", 34, descriptions.join(", "), &svg))
+}
+
+/// Returns when each release went live, oldest first. Nothing is known of the time before the oldest deployment.
+fn release_starts(deployments: &[Deployment]) -> Vec<(u64, u64)> {
+    let first = deployments.last().and_then(|d| Some((d.created_ms, d.from_release?)));
+    let later = deployments.iter().rev().filter_map(|d| {
+        let live_at = d.live_after_ms.map(|delay| d.created_ms + delay);
+        match d.phase()? {
+            Phase::Succeeded => Some((live_at.into_iter().chain(d.ended_ms).min()?, d.release)),
+            // A deployment that fails after its release went live leaves that release in place.
+            Phase::Watching | Phase::Failed => Some((live_at?, d.release)),
+            _ => None,
+        }
+    });
+    first.into_iter().chain(later).collect()
 }
 
 /// Returns a readout with the latest value of each named series that has one.
@@ -409,4 +415,29 @@ pub(super) fn latest_readouts(series: &[(&str, &[Sample])], format_value: fn(u64
         })
     });
     readouts.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_release_is_live_before_the_oldest_known_deployment() {
+        let deployment = |release: u64, phase: &str, live_after_ms| Deployment {
+            release,
+            from_release: Some(release - 1),
+            phase: phase.to_owned(),
+            created_ms: release * 1_000,
+            ended_ms: Some(release * 1_000 + 500),
+            live_after_ms,
+            ..Deployment::default()
+        };
+        let deployments = [
+            deployment(9, "rolled_back", Some(100)),
+            deployment(8, "failed", Some(100)),
+            deployment(7, "succeeded", Some(100)),
+            deployment(6, "succeeded", None),
+        ];
+        assert_eq!(release_starts(&deployments), [(6_000, 5), (6_500, 6), (7_100, 7), (8_100, 8)]);
+    }
 }

@@ -34,7 +34,9 @@ use crate::operations::Operations;
 use crate::views::ViewBuilder;
 
 /// Number of recent deployments shown on the overview page.
-const MAX_RECENT_DEPLOYMENTS: u32 = 6;
+const MAX_RECENT_DEPLOYMENTS: usize = 6;
+/// How many deployments the chart of live releases goes back.
+const MAX_CHARTED_DEPLOYMENTS: u32 = 100;
 /// The selectable chart ranges, as `(length in ms, label, ms per point)`.
 const CHART_RANGES: [(u64, &str, u64); 4] = [
     (900_000, "15 min", 10_000),
@@ -182,7 +184,7 @@ pub(in crate::dashboard) async fn overview_page(
     let project_and_env = || (target.project.clone(), target.environment.clone());
     if exists {
         let (project, environment) = project_and_env();
-        let request = ListDeploymentsRequest { project, environment, limit: MAX_RECENT_DEPLOYMENTS };
+        let request = ListDeploymentsRequest { project, environment, limit: MAX_CHARTED_DEPLOYMENTS };
         deployments = session.call(Operations::list_deployments, request).await?.deployments;
     }
     // For a new environment, a one-hour chart would be mostly empty.
@@ -225,6 +227,7 @@ pub(in crate::dashboard) async fn overview_page(
         canvas.tables.push(traffic_lanes::environment_table(&history, format_time));
         canvas.tables.extend(usage_lanes::table(&usage, |_| true, format_time));
     }
+    deployments.truncate(MAX_RECENT_DEPLOYMENTS);
     let latest_traffic = history.points.iter().rev().find_map(|p| {
         let traffic = p.traffic.as_ref()?;
         Some((traffic.requests * VALUE_SCALE / p.seconds.max(1), total_failed(traffic)))
