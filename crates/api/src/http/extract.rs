@@ -63,7 +63,20 @@ pub(crate) fn from_body<T: DeserializeOwned>(
             )));
         }
     }
-    serde_json::from_value(Value::Object(fields)).map_err(|e| Status::invalid_argument(e.to_string()))
+    from_json(Value::Object(fields))
+}
+
+/// The error for a value of the wrong type names its field instead of quoting it, because it may be a secret.
+fn from_json<T: DeserializeOwned>(json: Value) -> ApiResult<T> {
+    serde_path_to_error::deserialize(json).map_err(|error| {
+        let message = error.inner().to_string();
+        let wrong_type =
+            message.strip_prefix("invalid type: ").and_then(|rest| rest.rsplit_once(", expected "));
+        Status::invalid_argument(match wrong_type {
+            Some((_, expected)) => format!("invalid type of {}, expected {expected}", error.path()),
+            None => message,
+        })
+    })
 }
 
 /// Parses the body as a JSON object. An empty body has no fields.
@@ -129,4 +142,18 @@ pub(crate) fn grpc_request<T>(head: &Parts, message: T) -> ApiResult<tonic::Requ
 /// Authenticates a request that does not go through the gRPC service. The caller must still be authorized.
 pub(crate) async fn authenticate(context: &ApiContext, head: &Parts, min_role: Role) -> ApiResult<Caller> {
     context.authenticate(Credentials::from_request(&grpc_request(head, ())?)?, min_role).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn error_does_not_quote_a_value_of_the_wrong_type() {
+        let json = serde_json::json!({ "set": "hunter2, expected hunter3" });
+        let error = from_json::<BTreeMap<String, Vec<String>>>(json).unwrap_err();
+        assert_eq!(error.message(), "invalid type of set, expected a sequence");
+    }
 }
