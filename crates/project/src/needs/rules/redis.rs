@@ -86,6 +86,7 @@ fn is_needed(project: &Project<'_>, address: &Variable<'_>) -> bool {
     let is_used_unchecked =
         address.reads.iter().any(|read| read.fallback.is_none()) && !address.is_read_like(r"\bif\b|\?");
     let is_expected = project.platforms.service(r"redis|valkey").is_some()
+        || project.has_package(r"^(bull|bullmq|bee-queue)$")
         || address.samples().next().is_some()
         || address.is_read_like(r"^\S.*(createClient|Redis|from_url)\(");
     address.is_required()

@@ -20,6 +20,12 @@ fn optional_services_are_no_needs() {
 }
 
 #[test]
+fn queue_needs_valkey_without_an_example_file() {
+    let code = "const queue = new Queue('mail', { connection: { url: process.env.REDIS_URL } })";
+    node("express bullmq", &json!({}), code).check("redis", &[]);
+}
+
+#[test]
 fn sqlite_gets_a_volume_that_hides_no_code() {
     let express = |code| node("express better-sqlite3", &json!({}), code);
     express("const db = new Database(path.join(__dirname, 'var', 'a.db'))")
