@@ -46,11 +46,11 @@ fn unsaved_image_volume_is_named_kept_and_adopted() -> Result {
     let (local, remote) = (json_str(local[0], "id"), remote[0]);
     let adopt = format!("volumes adopt {} -y", json_str(remote, "id"));
 
-    check_refused(
-        &cluster.cli(),
-        &format!("nodes rm {old_node} -y"),
-        &format!("temps volumes adopt {local}"),
-    )?;
+    let other_node = json_str(remote, "node");
+    run(&cluster, &format!("nodes drain {other_node}"))?;
+    let removal = format!("nodes rm {other_node} -y");
+    check_refused(&cluster.cli(), &removal, &format!("temps volumes adopt {}", json_str(remote, "id")))?;
+    run(&cluster, &format!("nodes uncordon {other_node}"))?;
     run(&cluster, "projects create blog")?;
     let stranger = cluster.cli_with_role("admin", &["blog"])?;
     check_eq!(json_list(&stranger.json(&["volumes", "list"])?, "kept").len(), 0, "what another project sees");
