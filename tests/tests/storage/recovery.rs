@@ -273,7 +273,8 @@ fn one_command_recovers_valkey() -> Result {
     databases::run(&cluster, "create queue --engine valkey")?;
     databases::run(&cluster, "create pages --engine valkey --cache")?;
     databases::valkey(&cluster, "queue", "set order 7")?;
-    databases::cli(&cluster).text(&["backups", "protect", "offsite"])?;
+    // The first destination protects a database from its creation, so its first backup is older than the key.
+    databases::run(&cluster, "backup queue")?;
     let url = databases::run(&cluster, "url queue")?;
     await_all_offsite(&cluster)?;
     replace_all_machines(&mut cluster, "n2")?;
