@@ -55,7 +55,7 @@ def start_servers(**parameters):
 def apply_access():
     common = {"password": primary.PASSWORD, "is_operator": False, "is_linked": True}
     logins = [common | {"name": name, "role": role} for name, role in LOGINS.items()]
-    Access().apply(INSTRUCTIONS | {"access": {"pool_password": "pool", "logins": logins}})
+    Access().apply(INSTRUCTIONS | {"access": {"revision": 1, "pool_password": "pool", "logins": logins}})
 
 
 def configure(setting):

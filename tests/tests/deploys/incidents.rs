@@ -98,7 +98,7 @@ fn operator_keeps_a_release() -> Result {
 
     let chrome = sign_in(&cluster, "dora", 0)?;
     chrome.open(&url_at(&cluster, 0, "/deployments/2"))?;
-    chrome.click("form[action$='/promote'] button")?;
+    chrome.click_and_confirm("form[data-form=KeepRelease] button")?;
     chrome.await_text("main", "dora")?;
     cluster.await_deployment(2, "the promotion", DEPLOY_TIMEOUT, |d| d.has_event("release_promoted"))?;
     wait::until("monitoring to report the failures", DEPLOY_TIMEOUT * 2, || {
