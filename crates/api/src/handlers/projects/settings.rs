@@ -96,7 +96,9 @@ fn to_proto(
     file_spec: &Spec,
 ) -> proto::Setting {
     let format_value = |value: &Value| setting.format(value);
-    let (file_value, builtin_value) = (setting.of(file_spec), setting.of(&DEFAULTS));
+    // Programs that follow 0.17 compare a running release with the defaults of a stored spec.
+    let builtin_value = if release.is_some() { setting.of(&Spec::default()) } else { setting.of(&DEFAULTS) };
+    let file_value = setting.of(file_spec);
     let origin = match cluster_value {
         Some(_) => "cluster",
         None if file_value == builtin_value => "default",
