@@ -1,4 +1,5 @@
 //! Users, their permissions, and the audit log.
 
 pub(super) mod audit;
+pub(super) mod tokens;
 pub(super) mod users;

@@ -18,6 +18,7 @@ mod small_map;
 mod volumes;
 
 pub use access::audit::{ActorKind, AuditEntry, AuditLog, AuditOutcome, AuditShare, OlderAuditEntry};
+pub use access::tokens::{JoinToken, Role, Token};
 pub use access::users::{
     Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT, SecondFactor, Session,
     TokenCreator, User, Users,
@@ -30,8 +31,7 @@ pub use backups::recovery::{
     Era, RecoveredApplication, RecoveredVolumes, RecoveryKey, RecoveryRecord, RecoveryStage,
 };
 pub use cluster::{
-    ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, JoinToken, LegacyDefaults, Project,
-    Release, Role, Token,
+    ClusterState, Environment, EnvironmentGroup, EnvironmentStatus, LegacyDefaults, Project, Release,
 };
 pub use databases::access::{DatabaseAccess, DatabaseRole, Rotation, RotationStage};
 pub use databases::database::{

@@ -5,7 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::cluster::{ClusterState, Role};
+use super::tokens::Role;
+use crate::model::cluster::ClusterState;
 use crate::model::id::{Index, Millis, SessionId, UserId};
 use crate::model::redacted::Redacted;
 
