@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::command::Command;
-use temps_core::version::{self, LogFormat, old_format_error};
+use temps_core::version::{self, FORMAT_0_17, old_format_error};
 use temps_ledger::{Ledger, Proposal};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, error};
@@ -15,7 +15,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Waits until this node has a state in a format that it runs. As the leader, it switches to that format, which
 /// [`version::for_command`] allows once enough nodes have recorded their new version. If all nodes can read the
-/// format, any node asks for the switch, because a leader of version 0.17 would not make it by itself.
+/// format, it also asks a leader of version 0.17 for the switch, which that version would not make by itself.
 pub(super) async fn wait_for_switch(ledger: Arc<dyn Ledger>) {
     let mut changes = ledger.changes();
     let mut report_at = Instant::now() + REPORT_INTERVAL;
@@ -25,10 +25,13 @@ pub(super) async fn wait_for_switch(ledger: Arc<dyn Ledger>) {
         if state.format().can_run() {
             return;
         }
-        let is_leader = ledger.leadership().borrow().leader == Some(ledger.node());
-        let is_read_by_all =
-            LogFormat(version::supported_by_all(&state)).can_run() && !state.nodes.is_empty();
-        if (is_leader || is_read_by_all) && version::pending_upgrade(&state).is_some() {
+        let leader = ledger.leadership().borrow().leader;
+        // Only one node may ask a leader of this version, which takes a second request for a switch to the next format.
+        let has_leader_of_0_17 = leader.and_then(|id| state.nodes.get(&id)).is_some_and(|leader| {
+            [version::supported_by(&leader.version), version::supported_by_all(&state)] == [FORMAT_0_17; 2]
+        });
+        if (leader == Some(ledger.node()) || has_leader_of_0_17) && version::pending_upgrade(&state).is_some()
+        {
             let actor = format!("node {}", ledger.node());
             match ledger.propose(Proposal { key: None, actor, command: Command::Upgrade }).await {
                 Ok(reply) => debug!(?reply, "proposed a newer log format"),
