@@ -55,10 +55,9 @@ impl Console {
         target: &Target,
         (project, environment): (&str, &str),
     ) -> Result<(), Failure> {
-        let selections = [
-            self.selected_project(target.project.as_deref())?,
-            self.selected_environment(target.environment.as_deref())?,
-        ];
+        // A typed environment needs no note. It may be a preview's branch, which is no valid name.
+        let implicit = if target.environment.is_some() { None } else { self.selected_environment(None)? };
+        let selections = [self.selected_project(target.project.as_deref())?, implicit];
         if let Some(origins) = implicit_origins(&selections).filter(|_| self.screen.options.is_tty.stderr) {
             self.screen.note(&escape(&format!("{project} ({environment}), selected by {origins}")));
         }
