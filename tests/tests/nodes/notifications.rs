@@ -35,6 +35,7 @@ fn delivers_webhooks_despite_leader_changes_and_dead_receiver() -> Result {
     with_cluster(Backend::Processes, |cluster| {
         let receiver = WebhookReceiver::start(cluster.host_ip())?;
         let [unused_address] = node::free_addresses()?;
+        cluster.cli().text(&["projects", "create", "told"])?;
         for (name, url) in [
             ("dead", format!("http://{unused_address}/CANARY")),
             ("hook", format!("http://{}/CANARY", receiver.address)),
