@@ -136,7 +136,7 @@ fn password_alone_never_passes_a_second_factor() -> Result {
 
         let challenge = without_session(enter_password()?, 200)?;
         let refusal = without_session(answer(2, &challenge, &first_code)?, 401)?;
-        check!(refusal.text().contains(" UTC; "), "the node's time is missing: {}", refusal.text());
+        check!(refusal.text().contains(" UTC</time>; "), "the node's time is missing: {}", refusal.text());
         check!(has_session(&answer(2, &challenge, &next_code)?)?, "an unused code signs in");
         // Neither switching nodes nor entering the password again grants more attempts.
         for attempt in 0..5 {
