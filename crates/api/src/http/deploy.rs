@@ -128,8 +128,8 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
         }
         (None, None) => None,
     };
-    let mut spec = body.settings.map(serde_json::from_value::<Spec>).transpose().map_err(|e| {
-        Status::invalid_argument(truncate_message(format!("the settings cannot be parsed: {e}")))
+    let mut spec = body.settings.map(extract::from_json::<Spec>).transpose().map_err(|e| {
+        Status::invalid_argument(truncate_message(format!("the settings cannot be parsed: {}", e.message())))
     })?;
     if let Some(spec) = &mut spec {
         spec.origin.get_or_insert_default().has_file = true;

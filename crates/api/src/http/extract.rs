@@ -67,7 +67,7 @@ pub(crate) fn from_body<T: DeserializeOwned>(
 }
 
 /// The error for a value of the wrong type names its field instead of quoting it, because it may be a secret.
-fn from_json<T: DeserializeOwned>(json: Value) -> ApiResult<T> {
+pub(super) fn from_json<T: DeserializeOwned>(json: Value) -> ApiResult<T> {
     serde_path_to_error::deserialize(json).map_err(|error| {
         let message = error.inner().to_string();
         let wrong_type =
