@@ -93,7 +93,8 @@ macro_rules! operations {
                     let scope: fn(&request_type!($request)) -> Scope<'_> = $scope;
                     let scope = scope(&request);
                     context.authorize(&caller, Role::$role, scope, $action)?;
-                    let caller = caller.with_key_scope(stringify!($operation), scope);
+                    // A comparison shares the keys of the operation that it previews, and so recognises a repetition.
+                    let caller = caller.with_key_scope(stringify!($operation).trim_start_matches("compare_"), scope);
                     $handler(context, caller, request).await
                 }
             )*

@@ -43,7 +43,9 @@ pub async fn submit(
     let is_new_project = confirmation::check_target(screen, client, job, confirm_mode).await?;
     let prepare = async {
         let prepared = prepare(screen, client, job).await?;
-        let comparison = client.send(&job.request(&prepared.source), Api::compare_deploy).await;
+        // With the key, a push that continues on another node is not refused for what has happened since.
+        let request = job.request(&prepared.source);
+        let comparison = client.send_with_key(idempotency_key, &request, Api::compare_deploy).await;
         // A mistyped name is refused before anything is asked or uploaded.
         if let Err(error @ ClientError::NotFound { .. }) = comparison {
             return Err(error.into());
@@ -70,10 +72,7 @@ pub async fn submit(
     let accepted = tokio::select! {
         biased;
         () = wait_for_interrupt() => return Err(unknown_outcome_error()),
-        accepted = client.call_with_key(idempotency_key, |mut api| {
-            let request = request.clone();
-            async move { api.deploy(request).await }
-        }) => accepted?,
+        accepted = client.send_with_key(idempotency_key, &request, Api::deploy) => accepted?,
     };
     review.finish(screen, &accepted);
     Ok(accepted)

@@ -158,8 +158,21 @@ impl Client {
         request: &R,
         operation: impl AsyncFn(&mut Api, R) -> Result<Response<T>, Status>,
     ) -> Result<T, ClientError> {
+        self.send_with_key(&new_idempotency_key(), request, operation).await
+    }
+
+    /// Like [`Client::send`], with the idempotency key of [`Client::call_with_key`].
+    ///
+    /// # Errors
+    /// [`ClientError`] if no node responded in time, or a node refused the request.
+    pub async fn send_with_key<R: Clone, T>(
+        &self,
+        key: &str,
+        request: &R,
+        operation: impl AsyncFn(&mut Api, R) -> Result<Response<T>, Status>,
+    ) -> Result<T, ClientError> {
         let operation = &operation;
-        self.call(|mut api| async move { operation(&mut api, request.clone()).await }).await
+        self.call_with_key(key, |mut api| async move { operation(&mut api, request.clone()).await }).await
     }
 
     /// Like [`Client::call`], with a caller-supplied idempotency key of at most 128 visible ASCII characters.

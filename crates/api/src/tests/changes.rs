@@ -3,8 +3,9 @@ use temps_identity::token::{ApiToken, JoinToken};
 use temps_ledger::Ledger;
 use temps_wire::client::{Api, ClientError};
 use temps_wire::proto::{
-    CancelRequest, CreateJoinTokenRequest, CreateTokenRequest, Deployment, GetDeploymentRequest,
-    ListDeploymentsRequest, PauseRequest, RollbackRequest, StatusRequest, WhoAmIRequest,
+    CancelRequest, Commit, CreateJoinTokenRequest, CreateTokenRequest, DeployRequest, Deployment,
+    GetDeploymentRequest, ListDeploymentsRequest, PauseRequest, RollbackRequest, StatusRequest,
+    WhoAmIRequest,
 };
 
 use super::cluster::{
@@ -53,12 +54,7 @@ async fn idempotency_key_applies_once_per_caller() {
     let cluster = Cluster::start(2).await;
     put_bundle(&cluster.client(), &digest("v1"), "v1").await.unwrap();
     let send_request = async |client: &temps_wire::client::Client| {
-        let request = deploy_request("v1");
-        let response = client.call_with_key("same", |mut api| {
-            let request = request.clone();
-            async move { api.deploy(request).await }
-        });
-        response.await.unwrap()
+        client.send_with_key("same", &deploy_request("v1"), Api::deploy).await.unwrap()
     };
     let first_response = send_request(&cluster.client_for_node(0)).await;
     let second_response = send_request(&cluster.client_for_node(1)).await;
@@ -72,6 +68,31 @@ async fn idempotency_key_applies_once_per_caller() {
         other_response.no_change,
         "deploying a release that is already being deployed should change nothing"
     );
+}
+
+#[tokio::test]
+async fn repeated_request_is_not_refused_for_a_newer_commit() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let request_for = async |content: &'static str, digit: &str, time| {
+        put_bundle(&client, &digest(content), content).await.unwrap();
+        let (hash, reference) = (digit.repeat(40), "main".to_owned());
+        let commit = Commit { hash, reference, time: Some(time), ..Commit::default() };
+        DeployRequest { commit: Some(commit), ..deploy_request(content) }
+    };
+    let older = request_for("v1", "a", 1_000).await;
+    let first = client.send_with_key("push", &older, Api::deploy).await.unwrap();
+    send_deploy(&client, request_for("v2", "b", 2_000).await).await.unwrap();
+
+    let harms = async |key| {
+        let comparison = client.send_with_key(key, &older, Api::compare_deploy).await.unwrap();
+        comparison.harms.into_iter().map(|harm| harm.name).collect::<Vec<_>>()
+    };
+    assert_eq!(harms("another push").await, ["older-commit"]);
+    assert_eq!(harms("push").await, [""; 0]);
+    let repeated = client.send_with_key("push", &older, Api::deploy).await.unwrap();
+    assert_eq!(repeated.deployment, first.deployment);
+    assert_eq!(cluster.log.state().deployments.len(), 2);
 }
 
 #[tokio::test]

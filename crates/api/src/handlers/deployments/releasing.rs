@@ -2,7 +2,7 @@
 //! [`temps_core::releasing`] decides what is deployed.
 
 use temps_core::command::{Outcome, Rejection, Reply};
-use temps_core::model::{Commit, DeploymentId, Release, RotatedSecrets};
+use temps_core::model::{ClusterState, Commit, DeploymentId, Release, RotatedSecrets};
 use temps_core::releasing::{Comparison, Deploy, GivenSettings, Harm, Intent, Prepared, Request, prepare};
 use temps_wire::proto::{self, Accepted, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest};
 use temps_wire::wording;
@@ -95,9 +95,30 @@ pub(crate) async fn compare_restart(
 }
 
 async fn compare(context: &ApiContext, caller: &Caller, request: &Request) -> ApiResult<proto::Comparison> {
-    let prepared = prepare(&*context.read_fresh().await?, &caller.name, request);
+    let state = context.read_fresh().await?;
+    if let Some(reply) = earlier_reply(&state, caller) {
+        return Ok(earlier_comparison(&state, reply, request, caller)?.unwrap_or_default());
+    }
+    let prepared = prepare(&state, &caller.name, request);
     let comparison = prepared.and_then(|prepared| prepared.comparison).map_err(|e| rejection_status(&e))?;
     Ok(view(&comparison, request, caller))
+}
+
+/// Returns the first result of a repeated request. That result stands, even if the request would now be refused.
+fn earlier_reply<'a>(state: &'a ClusterState, caller: &Caller) -> Option<&'a Reply> {
+    state.replies.get(&caller.ledger_idempotency_key()?)
+}
+
+/// Returns what the deployment in `reply` has changed, unless it was skipped or is no longer stored.
+fn earlier_comparison(
+    state: &ClusterState,
+    reply: &Reply,
+    request: &Request,
+    caller: &Caller,
+) -> ApiResult<Option<proto::Comparison>> {
+    let deployment = state.deployments.get(&DeploymentId(accepted_response(reply)?.deployment));
+    let comparison = deployment.and_then(|deployment| Comparison::of_deployment(state, deployment));
+    Ok(comparison.map(|found| view(&found, request, caller)))
 }
 
 pub(crate) fn view(comparison: &Comparison, request: &Request, caller: &Caller) -> proto::Comparison {
@@ -110,11 +131,8 @@ async fn submit(context: &ApiContext, caller: &Caller, request: &Request) -> Api
     check_source(context, caller, request).await?;
     for _ in 0..MAX_ATTEMPTS {
         let state = context.read_fresh().await?;
-        // A repeated request gets its first result, even if it would now be refused.
-        if let Some(reply) = caller.ledger_idempotency_key().and_then(|key| state.replies.get(&key)) {
-            let deployment = state.deployments.get(&DeploymentId(accepted_response(reply)?.deployment));
-            let comparison = deployment.and_then(|deployment| Comparison::of_deployment(&state, deployment));
-            return respond(context, reply, comparison.map(|found| view(&found, request, caller)));
+        if let Some(reply) = earlier_reply(&state, caller) {
+            return respond(context, reply, earlier_comparison(&state, reply, request, caller)?);
         }
         let Prepared { command, comparison } =
             prepare(&state, &caller.name, request).map_err(|e| rejection_status(&e))?;
