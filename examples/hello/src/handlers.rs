@@ -122,7 +122,7 @@ impl App {
                 let n = query_param(&request, "n").unwrap_or(102_400).min(1 << 30);
                 bytes_response(Bytes::from_iter((0..n).map(pattern_byte)))
             }
-            (&Method::GET, "/sse") => event_stream(settings.version.clone()),
+            (&Method::GET, "/sse") => event_stream(settings.version.clone(), query_param(&request, "events")),
             (&Method::GET, "/env") => json_response(&std::env::vars_os().map(env_entry).collect()),
             (_, "/headers") => json_response(&request.headers().iter().map(header_entry).collect()),
             (&Method::POST, "/echo") => {
@@ -281,11 +281,14 @@ fn aborted_response() -> Response<GuardedBody> {
     response_with_body(StreamBody::new(stream::iter(parts)).boxed_unsync())
 }
 
-/// Streams one event immediately and then one per second, until the client disconnects.
-fn event_stream(version: String) -> Response<GuardedBody> {
+/// Streams one event immediately and then one per second, until it has sent `count` or the client disconnects.
+fn event_stream(version: String, count: Option<u64>) -> Response<GuardedBody> {
     let events = stream::unfold(0_u64, move |n| {
         let event = format!("id: {n}\ndata: {version}\n\n");
         async move {
+            if Some(n) == count {
+                return None;
+            }
             if n > 0 {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }

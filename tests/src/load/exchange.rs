@@ -24,7 +24,9 @@ use crate::error::format_chain;
 
 const LARGE_BODY_BYTES: usize = 102_400;
 
-/// Minimum number of events that a stream delivers in three seconds: one immediately, then one per second.
+/// The events of a whole stream: one immediately, then one per second.
+const EVENTS: usize = 4;
+/// Minimum number of events that a stream delivers before a pause that is as long as the whole stream should be.
 const MIN_EVENTS: usize = 2;
 
 /// Pool of idle connections to one edge.
@@ -137,7 +139,7 @@ pub(super) async fn send_and_verify(
             check_reply(response, |_, body| body == format!("r{number}").as_bytes())
         }
         RequestKind::Events => {
-            let request = build_request(Method::GET, "/sse".to_owned(), empty_body());
+            let request = build_request(Method::GET, format!("/sse?events={EVENTS}"), empty_body());
             let response = pool.connect().await?.send_request(request).await;
             read_events(response.map_err(|error| reset_failure(&error))?, kind.duration(number)).await
         }
@@ -194,31 +196,28 @@ async fn send_request(
     Ok(Reply { status: head.status, app: app_identity(&head.headers), body })
 }
 
-/// Reads server-sent events for `duration`. A stream that closes earlier fails with `Cause::Cut`.
-async fn read_events(response: Response<Incoming>, duration: Duration) -> RequestResult<AppResponse> {
+/// Reads server-sent events until the application ends the stream, or until it pauses for `patience`. A stream that
+/// closes earlier fails with `Cause::Cut`. A client that left at a fixed time could miss a cut that the edge counts.
+async fn read_events(response: Response<Incoming>, patience: Duration) -> RequestResult<AppResponse> {
     let Some(app) = app_identity(response.headers()) else {
         let detail = format!("status {} did not come from the application", response.status());
         return Err(Failure::new(Cause::Platform, detail));
     };
     let mut body = response.into_body();
     let mut text = Vec::new();
-    let read_until_closed = async {
-        while let Some(frame) = body.frame().await {
-            match frame {
-                Ok(frame) => text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data)),
-                Err(error) => return format_chain(&error),
+    let count = |text: &[u8]| text.windows(6).filter(|window| *window == b"data: ").count();
+    loop {
+        match tokio::time::timeout(patience, body.frame()).await {
+            Ok(Some(Ok(frame))) => text.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data)),
+            Ok(Some(Err(error))) => return Err(Failure::new(Cause::Cut, format_chain(&error))),
+            Ok(None) if count(&text) < EVENTS => return Err(Failure::new(Cause::Cut, "the stream closed")),
+            Err(_) if count(&text) < MIN_EVENTS => {
+                let detail = format!("received {} events, and then none for {patience:?}", count(&text));
+                return Err(Failure::new(Cause::Body, detail));
             }
+            Ok(None) | Err(_) => return Ok(app.into_response(false)),
         }
-        "the stream closed".to_owned()
-    };
-    if let Ok(reason) = tokio::time::timeout(duration, read_until_closed).await {
-        return Err(Failure::new(Cause::Cut, reason));
     }
-    let event_count = text.windows(6).filter(|window| *window == b"data: ").count();
-    if event_count < MIN_EVENTS {
-        return Err(Failure::new(Cause::Body, format!("received only {event_count} events in {duration:?}")));
-    }
-    Ok(app.into_response(false))
 }
 
 const CHUNK_COUNT: u64 = 5;
