@@ -38,6 +38,7 @@ class LockGuard(unittest.TestCase):
         self.login = f"temps_release_{self.number}_test"
         logins = [{"name": self.login, "password": "once", "acts_as": "app"}]
         self.guard = {"id": self.number, "logins": logins, "max_blocking": 1000, "has_exited": False, "awaits_report": True}
+        self.guard["run_flags"] = "-p shop -e production --deployment 3"
         self.visitor = self.connect(options="-c statement_timeout=20s")
         self.visitor.execute("drop table if exists users; create table users (id int primary key); insert into users values (1)")
         instruct(self.guard)
@@ -189,7 +190,6 @@ class LockGuard(unittest.TestCase):
             create table databasechangeloglock as select 1 as id, true as locked;
             create table flyway_schema_history as select * from (values ('V1__a.sql', true), ('V2__b.sql', false)) v (script, success);
             create table _prisma_migrations as select '$(id)' as migration_name, null::date finished_at, null::date rolled_back_at""")
-        self.guard = self.guard | {"run_flags": "-p shop -e production --deployment 3"}
         details = self.close()
         run = "`temps run -p shop -e production --deployment 3 --"
         for expected in ("version 12 as dirty", "V2__b.sql", f"{run} flyway repair`", f"{run} liquibase release-locks`", "--rolled-back NAME`"):

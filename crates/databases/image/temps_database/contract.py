@@ -143,8 +143,8 @@ class GuardLogin(TypedDict):
 
 class Guard(TypedDict):
     id: int
-    # The flags that make `temps run` use the deployment's release. Absent if the node runs Temps 0.16.
-    run_flags: NotRequired[str]
+    # The flags that make `temps run` use the deployment's release.
+    run_flags: str
     logins: list[GuardLogin]
     max_blocking: int | None
     has_exited: bool

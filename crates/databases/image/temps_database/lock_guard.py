@@ -156,7 +156,7 @@ def _find_marks(session: cursor, guard: Guard) -> list[str]:
     command's own logins.
     """
     name, password, marks = f"{PREFIX}{guard['id']}_marks", secrets.token_hex(16), []
-    run = f"temps run {guard['run_flags']} --" if "run_flags" in guard else "temps run --"
+    run = f"temps run {guard['run_flags']} --"
     for role in _writing_roles(guard):
         with contextlib.suppress(MissingRole):
             ensure_login(session, name, password, role, SETTINGS)

@@ -32,8 +32,7 @@ DEFINER_VIEWS = """
     order by 1"""
 CHOICE = """the role app will own the tables, so choose whether their policies restrict it:
 --row-security enforce: app sees only the rows that a policy for all roles allows, and none without such a policy
---row-security owner-bypasses: app sees all rows, as the former owner did; the policies restrict the other roles
-a client older than Temps 0.16 lacks this flag, and must be upgraded first"""
+--row-security owner-bypasses: app sees all rows, as the former owner did; the policies restrict the other roles"""
 
 
 class RowSecurity:

@@ -27,9 +27,7 @@ class Sentinel:
 
     def step(self, instructions: ValkeyCopy) -> None:
         settings = _settings(instructions, UNREACHABLE_QUORUM)
-        # Default to allowing a failover, because a node that runs Temps 0.16 does not send `may_fail_over`. Sentinel then decides
-        # on its own when to fail over.
-        quorum = QUORUM if instructions.get("may_fail_over", True) else UNREACHABLE_QUORUM
+        quorum = QUORUM if instructions["may_fail_over"] else UNREACHABLE_QUORUM
         if self._process and (settings != self._settings or self._process.poll() is not None):
             self._process.kill()
             self._process.wait()
