@@ -6,5 +6,5 @@
 mod backoff;
 pub(crate) mod defaults;
 mod domains;
-mod evidence;
+pub(crate) mod evidence;
 mod upgrade;

@@ -21,7 +21,7 @@ impl ApplyContext<'_> {
 
 /// Whether the rollout is holding at a canary step. The previous release then serves alongside the new one,
 /// as a control group.
-fn has_control_group(state: &ClusterState, deployment: &Deployment) -> bool {
+pub(crate) fn has_control_group(state: &ClusterState, deployment: &Deployment) -> bool {
     let mut instances = state.instances_in(deployment.environment);
     deployment.phase == Phase::Stepping
         && deployment.progress.values().any(|progress| progress.hold_until.is_some())

@@ -5,6 +5,7 @@ pub(super) mod instances;
 
 use super::waits::requests;
 use crate::databases::failover;
+use crate::legacy::evidence::has_control_group;
 use crate::model::{
     Cause, ClusterState, Deployment, Environment, Finding, Instance, MAX_EXCUSE_TIME, Millis, Phase,
     Probation, Progress, Release, Verdict,
@@ -107,8 +108,11 @@ impl<'a> Watch<'a> {
                 // If automatic rollback is disabled, ignore failing requests and workers until the release is
                 // live. The rollout completes, and the deployment fails afterwards.
                 let is_judged = !deployment.no_rollback || deployment.phase == Phase::Watching;
+                // Log format 22 cannot pause a canary step, so a bad release would advance during an excuse.
+                let counts_requests = !self.is_excused
+                    || !state.format().postpones_verdicts() && has_control_group(state, deployment);
                 instances::instance_failure(state, deployment, release, now)
-                    .or_else(|| self.request_failure().filter(|_| is_judged && !self.is_excused))
+                    .or_else(|| self.request_failure().filter(|_| is_judged && counts_requests))
                     .or_else(|| self.worker_errors(deployment).filter(|_| is_judged))
             }
             Record::Probation(_) => {

@@ -261,13 +261,30 @@ fn visitors_excused_failures_fail_the_deployment_without_blaming_its_release() {
     assert_eq!((site.deployment().phase, site.verdict()), (Phase::Failed, Verdict::Good));
 }
 
-#[test]
-fn failover_extends_a_canary_step_and_hides_no_later_errors() {
+/// Returns a release that has passed half of its canary step.
+fn canary(format: u16) -> Site {
     let mut spec = Spec { processes: web_spec(4).processes, ..spec() };
     (spec.deploy.strategy, spec.deploy.canary) =
         (Strategy::Canary, vec![CanaryStep { weight: 25, hold: 30_000 }]);
-    let mut site = Site::with_baseline(FORMAT_0_18, spec);
+    let mut site = Site::with_baseline(format, spec);
     site.serve(15, &errors(0));
+    site
+}
+
+#[test]
+fn failover_does_not_advance_a_failing_canary_in_the_older_format() {
+    let mut site = canary(FORMAT_0_17);
+    site.fail_over();
+    for _ in 0..14 {
+        site.old_counts.add(&errors(0));
+        site.serve(1, &errors(20));
+    }
+    assert_eq!(site.deployment().phase, Phase::RolledBack);
+}
+
+#[test]
+fn failover_extends_a_canary_step_and_hides_no_later_errors() {
+    let mut site = canary(FORMAT_0_18);
     let deadline = site.deployment().deadline.unwrap();
     site.fail_over();
     for _ in 0..19 {
