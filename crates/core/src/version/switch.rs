@@ -18,6 +18,12 @@ use crate::model::{ClusterState, Role};
 /// would be refused after the switch.
 pub fn switch_before(state: &ClusterState, entry: &Entry) -> Result<Option<Entry>, Rejection> {
     let active_format = current(state);
+    // A node asks only for the switch from a format that it cannot run, and may not have seen that switch yet.
+    if entry.command == Command::Upgrade && entry.actor.starts_with("node ") && state.format().can_run() {
+        return Err(Rejection::Conflict {
+            reason: format!("the cluster already uses log format {active_format}"),
+        });
+    }
     if entry.version <= active_format || matches!(entry.command, Command::Init { .. } | Command::Upgrade) {
         return Ok(None);
     }

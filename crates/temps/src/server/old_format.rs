@@ -26,7 +26,6 @@ pub(super) async fn wait_for_switch(ledger: Arc<dyn Ledger>) {
             return;
         }
         let leader = ledger.leadership().borrow().leader;
-        // Only one node may ask a leader of this version, which takes a second request for a switch to the next format.
         let has_leader_of_0_17 = leader.and_then(|id| state.nodes.get(&id)).is_some_and(|leader| {
             [version::supported_by(&leader.version), version::supported_by_all(&state)] == [FORMAT_0_17; 2]
         });

@@ -36,6 +36,15 @@ fn with_new_feature(mut command: Command) -> Command {
 }
 
 #[test]
+fn late_request_of_a_node_does_not_switch_the_format_again() {
+    let cluster = old_cluster();
+    assert!(
+        switch(&cluster, "node n3", Command::Upgrade).unwrap_err().contains("already uses log format 22")
+    );
+    assert_eq!(switch(&cluster, "planner", Command::Upgrade), Ok(None));
+}
+
+#[test]
 fn accepted_command_of_an_admin_switches_the_format_in_an_entry_of_its_own() {
     let (cluster, actor) = (old_cluster(), "root from 192.0.2.1");
     assert!(switch(&cluster, actor, deploy('a', spec())).unwrap().is_none());
