@@ -33,12 +33,13 @@ pub(super) fn push(
         scratch_dir: scratch_dir.path().to_owned(),
         submodule_dirs: submodule_git_dirs(Path::new(".")),
     };
-    let with_pattern = use_tag_pattern(refspecs);
+    let pinned: Vec<_> = refspecs.iter().map(|refspec| pin_to_commit(Path::new("."), refspec)).collect();
+    let with_pattern = use_tag_pattern(&pinned);
     // Flattening creates an extra commit that inlines a ref's submodule and LFS files. Skip it for a large
     // set of tags if this clone has no such files, because searching thousands of commits is slow.
     let flattens_tags = with_pattern.is_none() || !stores.submodule_dirs.is_empty() || has_lfs_files();
     let mut extra_refspecs = Vec::new();
-    for refspec in refspecs {
+    for refspec in &pinned {
         let (src, dst) = refspec.trim_start_matches('+').rsplit_once(':').unwrap_or((refspec, ""));
         // If the other default branch (`main` or `master`) is ahead of this one, push its commit too. The
         // node needs both commits to detect that this branch is behind. It does not store refs with this
@@ -73,7 +74,7 @@ pub(super) fn push(
         .arg(format!("--push-option={IDEMPOTENCY_KEY_OPTION}{}", new_idempotency_key()))
         .args(options)
         .arg(&address)
-        .args(with_pattern.as_deref().unwrap_or(refspecs))
+        .args(with_pattern.as_deref().unwrap_or(&pinned))
         .args(extra_refspecs)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -102,6 +103,18 @@ pub(super) fn push(
             return Ok(status_lines(&String::from_utf8_lossy(&output.stdout), refspecs, remote_refs));
         }
     }
+}
+
+/// Replaces a source such as a branch by its hash. A retry must send what the first attempt sent, even if the user
+/// has committed since, because the cluster answers it with the first attempt's deployment.
+fn pin_to_commit(repository: &Path, refspec: &str) -> String {
+    let force = if refspec.starts_with('+') { "+" } else { "" };
+    let pin = |(src, dst): (&str, &str)| {
+        let is_movable = !src.is_empty() && !src.starts_with(TAG_PREFIX);
+        let hash = is_movable.then(|| git::run(repository, &["rev-parse", "--verify", "--quiet", src]))??;
+        Some(format!("{force}{}:{dst}", hash.trim_end()))
+    };
+    refspec.trim_start_matches('+').rsplit_once(':').and_then(pin).unwrap_or_else(|| refspec.to_owned())
 }
 
 /// Replaces the refspecs of many tags with one wildcard refspec, plus negative refspecs for the tags that are
@@ -190,7 +203,22 @@ fn status_lines(porcelain: &str, refspecs: &[String], remote_refs: &RemoteRefs) 
 
 #[cfg(test)]
 mod tests {
-    use super::{RemoteRefs, forward_stderr, status_lines};
+    use temps_project::git;
+
+    use super::{RemoteRefs, forward_stderr, pin_to_commit, status_lines};
+
+    #[test]
+    fn retry_sends_the_commit_of_the_first_attempt() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = |line: &str| git::run(dir.path(), &Vec::from_iter(line.split(' '))).unwrap();
+        run("init -b main");
+        run("-c user.name=Ann -c user.email=ann@example.com commit --allow-empty -m first");
+        let pinned = pin_to_commit(dir.path(), "+refs/heads/main:refs/heads/live");
+        assert_eq!(pinned, format!("+{}:refs/heads/live", run("rev-parse HEAD").trim_end()));
+        for unchanged in [":refs/heads/old", "refs/tags/v1:refs/tags/v1"] {
+            assert_eq!(pin_to_commit(dir.path(), unchanged), unchanged);
+        }
+    }
 
     #[test]
     fn reports_status_of_each_ref() {
