@@ -459,7 +459,9 @@ impl PortBlock {
     fn is_free(&self) -> bool {
         let (first, last) = self.instance_ports();
         let can_bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-        self.listen_ports().into_iter().chain((first..=last).step_by(10)).all(can_bind)
+        // Browsers and Node.js's `fetch` refuse to connect to port 10080.
+        !self.listen_ports().contains(&10_080)
+            && self.listen_ports().into_iter().chain((first..=last).step_by(10)).all(can_bind)
     }
 }
 
