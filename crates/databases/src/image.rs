@@ -90,6 +90,7 @@ const VALKEY_FILES: &[(&str, &str)] = &files![
     "temps_database/valkey/data.py",
     "temps_database/valkey/dumps.py",
     "temps_database/valkey/member.py",
+    "temps_database/valkey/queues.py",
     "temps_database/valkey/replication.py",
     "temps_database/valkey/repository.py",
     "temps_database/valkey/sentinel.py",

@@ -29,6 +29,7 @@ fn valkey_imports_restores_rotates_and_refuses_what_it_lacks() -> Result {
     check_reply(&cluster, DATABASE, "-n 3 set order 7 ex 5000", "OK")?;
     check_reply(&cluster, DATABASE, "info memory", "maxmemory_policy:noeviction")?;
     check_reply(&cluster, DATABASE, "config get primaryauth", "NOPERM")?;
+    check_longest_queues(&cluster)?;
 
     run(&cluster, &format!("backup {DATABASE}"))?;
     let (dump, before) = (cluster.root().join("dump.rdb").display().to_string(), jiff::Timestamp::now());
@@ -77,6 +78,23 @@ fn valkey_imports_restores_rotates_and_refuses_what_it_lacks() -> Result {
     run(&cluster, &format!("update {DATABASE} --memory 384M"))?;
     check_reply(&cluster, DATABASE, "-n 3 get order", "8")?;
     cluster.close()
+}
+
+fn check_longest_queues(cluster: &Cluster) -> Result {
+    check_reply(cluster, DATABASE, "rpush mail a b", "2")?;
+    check_reply(cluster, DATABASE, "-n 2 zadd retry 1 a 2 b 3 c", "3")?;
+    let expected = serde_json::json!([
+        { "name": "retry", "database": 2, "kind": "zset", "length": 3 },
+        { "name": "mail", "database": 0, "kind": "list", "length": 2 },
+    ]);
+    wait::until("the longest queues", TIMEOUT, || {
+        run(cluster, &format!("show {DATABASE}"))
+            .is_ok_and(|shown| shown["activity"]["longest_queues"] == expected)
+    })?;
+    let text = databases::cli(cluster).text(&["databases", "show", DATABASE])?;
+    check!(text.contains("LONGEST QUEUES") && text.contains("retry (database 2)"), "{text}");
+    check_reply(cluster, DATABASE, "del mail", "1")?;
+    check_reply(cluster, DATABASE, "-n 2 del retry", "1")
 }
 
 fn create_cache_in_the_dashboard(cluster: &Cluster) -> Result {

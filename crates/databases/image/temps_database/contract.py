@@ -86,6 +86,13 @@ class SlowStatement(TypedDict):
     max_us: int
 
 
+class Queue(TypedDict):
+    name: str
+    database: int
+    kind: str
+    length: int
+
+
 class Activity(TypedDict, total=False):
     unavailable: str
     memory_bytes: int
@@ -98,6 +105,8 @@ class Activity(TypedDict, total=False):
     archive_delay_ms: int
     oldest_transaction: Transaction | None
     slowest_statements: list[SlowStatement]
+    longest_queues: list[Queue]
+    has_unread_keys: bool
 
 
 class ImportOptions(TypedDict, total=False):

@@ -7,7 +7,7 @@ use temps_core::model::DatabaseEngine;
 use temps_core::text;
 
 use crate::proto::{
-    Database, DatabaseActivity, DatabaseBackups, DatabaseCopy, DatabaseLink, DatabaseOptions,
+    Database, DatabaseActivity, DatabaseBackups, DatabaseCopy, DatabaseLink, DatabaseOptions, DatabaseQueue,
     DatabaseTransaction,
 };
 use crate::states::CopyRole;
@@ -126,6 +126,14 @@ pub fn session(transaction: &DatabaseTransaction) -> String {
 #[must_use]
 pub fn statement(text: &str) -> &str {
     if text.is_empty() { "(only deployers see statements)" } else { text }
+}
+
+pub const UNREAD_KEYS: &str = "There are too many keys to look at all of them, so a longer queue may exist.";
+
+#[must_use]
+pub fn queue(DatabaseQueue { name, database, .. }: &DatabaseQueue) -> String {
+    let name = if name.is_empty() { "(only deployers see names)" } else { name };
+    if *database == 0 { name.to_owned() } else { format!("{name} (database {database})") }
 }
 
 #[must_use]

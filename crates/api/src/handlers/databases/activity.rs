@@ -39,6 +39,8 @@ pub(crate) async fn get(
     // literal values from all statements, and never removes comments.
     if caller.grant.project_role(&request.database) < Some(Role::Deployer) {
         activity.slowest_statements.iter_mut().for_each(|entry| entry.statement.clear());
+        // A key can contain a session's ID or an email address.
+        activity.longest_queues.iter_mut().for_each(|queue| queue.name.clear());
         if let Some(transaction) = &mut activity.oldest_transaction {
             transaction.statement.clear();
         }

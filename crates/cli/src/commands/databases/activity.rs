@@ -74,6 +74,14 @@ fn sections(database: &Database, activity: &DatabaseActivity) -> Vec<String> {
         }
         sections.push(table.render());
     }
+    if !activity.longest_queues.is_empty() {
+        let mut table = Table::new(["LENGTH", "TYPE", "LONGEST QUEUES"]);
+        for queue in &activity.longest_queues {
+            table.add_row([queue.length.to_string(), queue.kind.clone(), shorten(&wording::queue(queue))]);
+        }
+        sections.push(table.render());
+    }
+    sections.extend(activity.has_unread_keys.then(|| wording::UNREAD_KEYS.to_owned()));
     sections
 }
 

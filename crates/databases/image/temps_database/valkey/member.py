@@ -10,6 +10,7 @@ from ..node import Node, call, disk_space, is_primary, serve_activity, token
 from ..processes import Failure, log, one_line, repeat, run
 from . import data
 from .clients import Clients
+from .queues import longest_queues
 from .replication import Replication
 from .sentinel import Sentinel
 from .server import PEER_PORT, SOCKET, Server, copy_settings, launch
@@ -67,9 +68,12 @@ class Usage:
 
     def activity(self) -> Activity:
         try:
-            info = self._server.info("memory", "clients")
+            return self._figures() | longest_queues(self._server)
         except Failure as error:
             return {"unavailable": one_line(error)}
+
+    def _figures(self) -> Activity:
+        info = self._server.info("memory", "clients")
         self._responded_at = time.monotonic()
         return {
             "memory_bytes": max(info["used_memory"] - info["mem_not_counted_for_evict"], 0),
@@ -79,12 +83,13 @@ class Usage:
         }
 
     def measure(self, instructions: ValkeyCopy) -> None:
-        figures = self.activity()
-        if time.monotonic() - self._responded_at >= HANG_SECONDS:
-            log("Valkey does not respond; exiting")
-            os._exit(1)
-        if "unavailable" in figures:
-            raise Failure(figures["unavailable"])
+        try:
+            figures = self._figures()
+        except Failure:
+            if time.monotonic() - self._responded_at >= HANG_SECONDS:
+                log("Valkey does not respond; exiting")
+                os._exit(1)
+            raise
         levels: dict[Shortage, float] = {
             "memory": 0 if instructions["is_cache"] else figures["memory_bytes"] / figures["memory_limit_bytes"],
             "connections": figures["connections"] / figures["connection_limit"],
