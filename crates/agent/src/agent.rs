@@ -13,9 +13,10 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::archive::LogArchive;
 use crate::files;
 use crate::health::failed_checks::FailedChecks;
-use crate::logs::{LogLine, Until};
+use crate::logs::{LogLine, Start, Until};
 use crate::options::AgentOptions;
 use crate::reconciler::{Reconciler, release_mtime};
 use crate::runtime::exec::{Exec, ExecTarget};
@@ -33,6 +34,7 @@ pub struct Agent {
     view: watch::Sender<LocalView>,
     has_reported: watch::Sender<bool>,
     failed_checks: Arc<FailedChecks>,
+    archive: LogArchive,
 }
 
 impl Agent {
@@ -43,7 +45,11 @@ impl Agent {
     pub fn new(options: AgentOptions) -> io::Result<Self> {
         files::create_private_dir(&options.data_dir)?;
         Ok(Self {
-            failed_checks: Arc::new(FailedChecks::open(options.data_dir.join("failed-checks"))?),
+            failed_checks: Arc::new(FailedChecks::open(
+                options.data_dir.join("failed-checks"),
+                Arc::clone(&options.archive),
+            )?),
+            archive: LogArchive::new(&options),
             options,
             view: watch::Sender::new(LocalView::default()),
             has_reported: watch::Sender::new(false),
@@ -70,6 +76,12 @@ impl Agent {
             secrets: InstanceSecrets::new(&self.options),
             failed_checks: Arc::clone(&self.failed_checks),
         }
+    }
+
+    /// Returns a handle for the archive of logs, which the caller must run.
+    #[must_use]
+    pub fn archive(&self) -> LogArchive {
+        self.archive.clone()
     }
 
     /// Returns a handle for running interactive commands. The handle stays valid while the agent runs.
@@ -140,7 +152,7 @@ impl InstanceLogs {
     ) -> BoxStream<'static, io::Result<LogLine>> {
         let failed_check =
             if tail > 0 { self.failed_checks.stored_lines(instance) } else { stream::empty().boxed() };
-        let output = self.secrets.logs(instance, tail, until);
+        let output = self.secrets.logs(instance, Start::Tail(tail), until);
         if until == Until::Now {
             return failed_check.chain(output).boxed();
         }

@@ -7,6 +7,7 @@
 //! protocol.
 
 mod agent;
+mod archive;
 mod assets;
 pub mod build;
 pub mod builder;
@@ -33,6 +34,7 @@ mod view;
 
 pub use crate::host::blocked_ports::log_blocked_ports;
 pub use agent::{Agent, CommandRunner, InstanceLogs};
+pub use archive::LogArchive;
 pub use files::remove_tree;
 pub use options::AgentOptions;
 pub use supervise::supervise;

@@ -12,11 +12,12 @@ mod write;
 
 use bytes::Bytes;
 use temps_core::model::Millis;
+use temps_core::text::log_stream::LogStream;
 
 pub(crate) use last_line::LastLineBuffer;
 pub(crate) use masked::{masked_lines, masked_tail};
 pub(crate) use read::{MAX_TAIL_LINE_BYTES, lines_with_fallback, read_failure_line, to_printable, to_text};
-pub use read::{Until, last_lines, lines};
+pub use read::{Start, Until, last_lines, lines};
 pub(crate) use retained::RetainedLogs;
 pub(crate) use write::{LineSplitter, RotatedLog};
 
@@ -32,6 +33,8 @@ pub(crate) const MAX_LINE_BYTES: usize = 16 * 1024;
 /// Number of trailing log lines reported with a failure.
 pub(crate) const TAIL_LINES: usize = 20;
 
+pub(crate) const GAP_TEXT: &str = "lines may be missing here, because the log grew faster than it was read";
+
 /// The output stream that a line was written to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
@@ -39,6 +42,19 @@ pub enum Source {
     Err,
     /// The response to a failed health check. These lines are never split into partial lines.
     Check,
+    /// Stands in for lines that were deleted before they were read. It is never stored.
+    Notice,
+}
+
+impl From<Source> for LogStream {
+    fn from(source: Source) -> Self {
+        match source {
+            Source::Out => Self::Out,
+            Source::Err => Self::Err,
+            Source::Check => Self::Check,
+            Source::Notice => Self::Notice,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +69,11 @@ pub struct LogLine {
 }
 
 impl LogLine {
+    /// Returns the notice that lines are missing after the one at `at`.
+    pub(crate) fn gap(at: Millis) -> Self {
+        Self { at, source: Source::Notice, is_complete: true, bytes: format!("temps: {GAP_TEXT}").into() }
+    }
+
     fn encode(at: Millis, source: Source, is_complete: bool, bytes: &[u8], buf: &mut Vec<u8>) {
         let stream_marker = match (source, is_complete) {
             (Source::Out, true) => " out ",
@@ -60,6 +81,7 @@ impl LogLine {
             (Source::Err, true) => " err ",
             (Source::Err, false) => " err+ ",
             (Source::Check, _) => " check ",
+            (Source::Notice, _) => return,
         };
         buf.extend_from_slice(at.to_string().as_bytes());
         buf.extend_from_slice(stream_marker.as_bytes());

@@ -9,6 +9,7 @@ use std::time::Duration;
 use temps_core::routing::table::EdgeReport;
 use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
+use temps_logs::Archive;
 use tokio::sync::watch;
 
 use crate::build::Build;
@@ -41,4 +42,5 @@ pub struct AgentOptions {
     pub lease: Duration,
     /// Encrypts the secrets that the agent stores in order to mask them in logs.
     pub seal: Seal,
+    pub archive: Arc<Archive>,
 }

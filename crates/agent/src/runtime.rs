@@ -23,7 +23,7 @@ use temps_core::model::{Artifact, ClusterState, Endpoint, EnvironmentId, Exit, I
 use temps_core::nodes::assignment::InstanceTask;
 
 use self::exec::{Exec, ExecTarget};
-use crate::logs::{LogLine, Until};
+use crate::logs::{LogLine, Start, Until};
 
 /// Environment variable that disables Python's output buffering. Without a terminal, Python buffers its
 /// output and loses it in a crash.
@@ -256,12 +256,22 @@ pub trait Runtime: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Streams the last `tail` lines of an instance's log, then follows new lines as `until` specifies. The
-    /// stream is empty if the instance is not on this node.
+    /// Streams an instance's log, and follows new lines as `until` specifies. The stream is empty if the instance is
+    /// not on this node.
+    fn logs_from(
+        &self,
+        instance: InstanceId,
+        start: Start,
+        until: Until,
+    ) -> BoxStream<'static, io::Result<LogLine>>;
+
+    /// Like [`Runtime::logs_from`], beginning with the last `tail` lines.
     fn logs(
         &self,
         instance: InstanceId,
         tail: usize,
         until: Until,
-    ) -> BoxStream<'static, io::Result<LogLine>>;
+    ) -> BoxStream<'static, io::Result<LogLine>> {
+        self.logs_from(instance, Start::Tail(tail), until)
+    }
 }

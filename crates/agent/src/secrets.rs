@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use temps_core::model::{Exit, InstanceId, Redacted};
+use temps_core::model::{ClusterState, EnvironmentId, Exit, InstanceId, Redacted};
 use temps_core::nodes::assignment::InstanceTask;
 use temps_identity::seal::Seal;
 use temps_ledger::Ledger;
 
-use crate::logs::{LogLine, Until, masked_lines, masked_tail};
+use crate::logs::{LogLine, Start, Until, masked_lines, masked_tail};
 use crate::mask::SecretMask;
 use crate::runtime::{ListedInstance, RunState, Runtime, parse_instance_id};
 use crate::{AgentOptions, files};
@@ -72,11 +72,14 @@ impl InstanceSecrets {
         let state = self.ledger.state();
         let instance = state.instances.get(&id);
         let mut secrets = self.stored(id).or_else(|| Some(values::of_release(&state, instance?)))?;
-        secrets.extend(instance.into_iter().flat_map(|instance| values::current(&state, instance)));
-        secrets.extend(
-            instance.into_iter().flat_map(|instance| released::secrets(&state, instance.environment)),
-        );
+        secrets
+            .extend(instance.into_iter().flat_map(|instance| of_environment(&state, instance.environment)));
         Some(secrets.iter().map(Redacted::file_content).collect())
+    }
+
+    /// Returns the secrets that an environment and its stored releases have now.
+    pub(crate) fn of_environment(&self, id: EnvironmentId) -> Vec<Vec<u8>> {
+        of_environment(&self.ledger.state(), id).iter().map(Redacted::file_content).collect()
     }
 
     /// Returns the mask for [`Self::values`].
@@ -85,17 +88,17 @@ impl InstanceSecrets {
         tokio::task::spawn_blocking(move || this.values(id).map(SecretMask::new)).await.ok()?
     }
 
-    /// Like [`Runtime::logs`], with secrets masked.
+    /// Like [`Runtime::logs_from`], with secrets masked.
     pub(crate) fn logs(
         &self,
         id: InstanceId,
-        tail: usize,
+        start: Start,
         until: Until,
     ) -> BoxStream<'static, io::Result<LogLine>> {
         let this = self.clone();
         let lines = async move {
             match this.mask(id).await {
-                Some(mask) => masked_lines(this.runtime.logs(id, tail, until), mask),
+                Some(mask) => masked_lines(this.runtime.logs_from(id, start, until), mask),
                 None => stream::empty().boxed(),
             }
         };
@@ -166,4 +169,8 @@ impl InstanceSecrets {
             sealed => serde_json::from_slice(&self.seal.open_bytes(PURPOSE, sealed)?).ok(),
         }
     }
+}
+
+fn of_environment(state: &ClusterState, id: EnvironmentId) -> Vec<Redacted> {
+    [values::current(state, id), released::secrets(state, id)].concat()
 }

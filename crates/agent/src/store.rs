@@ -42,7 +42,7 @@ pub(crate) use manifest::{
 pub(crate) use pin::ChunkPin;
 pub(crate) use space::DiskSpace;
 pub(crate) use space::check as check_space;
-pub use space::{FREE_SPACE_MARGIN, InsufficientSpace, free_space};
+pub use space::{FREE_SPACE_MARGIN, InsufficientSpace, disk_size, free_space};
 
 use crate::keyed_lock::KeyedLock;
 use crate::{files, stream};

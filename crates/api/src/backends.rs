@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 
 use async_trait::async_trait;
@@ -9,7 +10,9 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use temps_core::command::NewLogin;
 use temps_core::history::{NodeSeries, Point, Span, Usage};
-use temps_core::model::{DeploymentId, EnvironmentId, InstanceId, NodeId, Redacted, Traffic};
+use temps_core::model::{DeploymentId, EnvironmentId, InstanceId, Millis, NodeId, Redacted, Traffic};
+use temps_logs::requests::PathRow;
+use temps_logs::{Page, Query};
 use temps_wire::proto::{CommandInput, CommandOutput, EngineWarning, InstanceLogLine, StartCommand};
 use tokio::io::AsyncRead;
 
@@ -82,6 +85,7 @@ pub trait Artifacts: Send + Sync + 'static {
 }
 
 /// Reads the logs of the instances on this node.
+#[async_trait]
 pub trait LogSource: Send + Sync + 'static {
     /// Streams the last `tail` lines of each instance, oldest first. With `follow`, continues until the
     /// instance has exited and its log is fully read. Instances without a log yield nothing.
@@ -91,6 +95,16 @@ pub trait LogSource: Send + Sync + 'static {
         follow: bool,
         tail: u32,
     ) -> BoxStream<'static, InstanceLogLine>;
+
+    /// Searches this node's archive. Dropping the future stops the search.
+    async fn search(&self, query: Query) -> io::Result<Page>;
+
+    /// Returns the requests that this node's edge has accepted for an environment, by path and release.
+    async fn count_paths(
+        &self,
+        environment: EnvironmentId,
+        period: Range<Millis>,
+    ) -> io::Result<Vec<PathRow>>;
 }
 
 /// Runs one-off user commands on this node.

@@ -31,6 +31,7 @@ pub use crate::http::edge_socket::serve_webhooks;
 pub use auth::push_tokens::{PushTokenGuard, PushTokens};
 pub use context::ApiContext;
 pub use deltas::fetch::fetch_as_delta;
+pub use handlers::monitoring::paths::count_paths;
 pub use routes::routes;
 
 #[cfg(test)]

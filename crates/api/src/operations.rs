@@ -16,7 +16,7 @@ use crate::deltas;
 use crate::handlers::access::{audit, users};
 use crate::handlers::backups::backup_destinations;
 use crate::handlers::deployments::{build_log, bundles, commands, explain, images, releasing, watch};
-use crate::handlers::monitoring::{doctor, history, logs, metrics, notifications, usage};
+use crate::handlers::monitoring::{doctor, history, logs, metrics, notifications, paths, usage};
 use crate::handlers::nodes::{addresses, cluster};
 use crate::handlers::projects::{
     environments, jobs, lifecycle, names, previews, pushes, repositories, secrets, settings,
@@ -131,6 +131,7 @@ operations! {
     get_deployment: GetDeploymentRequest => DeploymentDetail, Viewer, |r| Deployment(r.number), "reading", deployments::get_deployment;
     get_metrics: GetMetricsRequest => DeploymentMetrics, Viewer, |r| Deployment(r.number), "reading", metrics::get_metrics;
     get_history: GetHistoryRequest => GetHistoryResponse, Viewer, |r| Project(&r.project), "reading", history::get_history;
+    get_paths: GetPathsRequest => GetPathsResponse, Viewer, |r| Project(&r.project), "reading", paths::get_paths;
     get_traffic: GetTrafficRequest => GetTrafficResponse, Viewer, |_| Listing, "reading", traffic::get_traffic;
     get_usage: GetUsageRequest => UsageHistory, Viewer, |r| Project(&r.project), "reading", usage::get_usage;
     get_node_usage: GetNodeUsageRequest => UsageHistory, Viewer, |_| Cluster, "reading", usage::get_node_usage;

@@ -12,11 +12,11 @@ use parking_lot::Mutex;
 use temps_core::model::{DeploymentId, InstanceId, NodeId};
 use temps_wire::proto::peer_server::Peer;
 use temps_wire::proto::{
-    ArtifactChunk, BuildLinesRequest, BundleBase, CheckNodeRequest, CheckNodeResponse, CommandInput,
-    CommandOutput, FetchArtifactRequest, FetchDeltaRequest, FindImageRequest, FindImageResponse,
-    IndexBundleRequest, InstanceLogLine, InstanceLogsRequest, NodeHistoryRequest, NodeHistoryResponse,
-    NodeTrafficRequest, NodeTrafficResponse, NodeUsageRequest, NodeUsageResponse, PutBundleResponse,
-    StoreArtifactResponse, StoreDeltaRequest,
+    ArchiveMessage, ArtifactChunk, BuildLinesRequest, BundleBase, CheckNodeRequest, CheckNodeResponse,
+    CommandInput, CommandOutput, FetchArtifactRequest, FetchDeltaRequest, FindImageRequest,
+    FindImageResponse, IndexBundleRequest, InstanceLogLine, InstanceLogsRequest, NodeHistoryRequest,
+    NodeHistoryResponse, NodeTrafficRequest, NodeTrafficResponse, NodeUsageRequest, NodeUsageResponse,
+    PutBundleResponse, StoreArtifactResponse, StoreDeltaRequest,
 };
 use temps_wire::serve::require_member;
 use tokio::sync::Semaphore;
@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::backends::FindImageError;
 use crate::context::ApiContext;
 use crate::handlers::deployments::commands;
-use crate::handlers::monitoring::{history, usage};
+use crate::handlers::monitoring::{archives, history, usage};
 use crate::handlers::routing::traffic;
 use crate::refusal::{store_status, truncate_message};
 use crate::result::{ApiResult, ApiStream};
@@ -63,6 +63,8 @@ impl Peer for PeerService {
     type FetchDeltaStream = ApiStream<ArtifactChunk>;
     type BuildLinesStream = ApiStream<InstanceLogLine>;
     type InstanceLogsStream = ApiStream<InstanceLogLine>;
+    type SearchLogsStream = ApiStream<ArchiveMessage>;
+    type CountPathsStream = ApiStream<ArchiveMessage>;
     type RunCommandStream = ApiStream<CommandOutput>;
 
     async fn fetch_artifact(
@@ -126,6 +128,22 @@ impl Peer for PeerService {
         let instances = instances.into_iter().map(InstanceId).collect();
         let lines = self.context.logs.lines(instances, follow, tail).map(Ok);
         Ok(Response::new(lines.boxed()))
+    }
+
+    async fn search_logs(
+        &self,
+        request: Request<ArchiveMessage>,
+    ) -> ApiResult<Response<Self::SearchLogsStream>> {
+        self.authenticate(&request)?;
+        archives::serve::<temps_logs::Query>(&self.context, request.get_ref()).map(Response::new)
+    }
+
+    async fn count_paths(
+        &self,
+        request: Request<ArchiveMessage>,
+    ) -> ApiResult<Response<Self::CountPathsStream>> {
+        self.authenticate(&request)?;
+        archives::serve::<archives::PathQuery>(&self.context, request.get_ref()).map(Response::new)
     }
 
     async fn run_command(

@@ -14,7 +14,8 @@ use std::time::{Duration, Instant};
 use temps_core::backoff;
 use temps_core::command::{AcmeUpdate, Command, Reply};
 use temps_core::model::{
-    Acme, AcmeDns, Certificate, CertificateId, CertificateOrigin, ClusterState, Index, Millis, Redacted,
+    Acme, AcmeDns, Certificate, CertificateId, CertificateOrigin, ClusterState, Index, MINUTE, Millis,
+    Redacted,
 };
 use temps_core::routing::acknowledged::is_served_by_all_edges;
 use temps_core::routing::domains::{DueOrder, order_schedule, uses_dns_challenge};
@@ -30,7 +31,6 @@ use crate::duty::{self, Duty, run_blocking};
 use crate::provider::Provider;
 use dns_challenge::DnsChallenges;
 
-const MINUTE: Millis = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Applies separately to orders with DNS challenges, which can wait for a long time, and to all others.
 const MAX_CONCURRENT_ORDERS: usize = 4;

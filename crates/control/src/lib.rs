@@ -8,6 +8,7 @@
 
 mod acme;
 mod backups;
+mod broken_paths;
 mod certificates;
 mod dns;
 mod download;
@@ -33,6 +34,7 @@ mod testing;
 mod volumes;
 
 pub use backups::{BackupEncoder, BackupSaver, DailyBackups, failure_reason};
+pub use broken_paths::{PathSource, PathWatcher};
 pub use certificates::CertificateManager;
 pub use download::{Download, DownloadRequest, public_addresses};
 pub use duty::{Duty, propose};

@@ -4,7 +4,9 @@ pub mod docker;
 pub mod escape;
 pub mod explain;
 pub mod frozen;
+pub mod log_entry;
 pub mod log_level;
+pub mod log_stream;
 pub mod parse;
 pub mod summary;
 pub mod versions;
@@ -18,6 +20,20 @@ pub(crate) const DRAIN_ADVICE: &str =
 /// Returns the flags that select an environment in a suggested command.
 pub(crate) fn flags(project: &str, environment: &str) -> String {
     format!("-p {project} -e {environment}")
+}
+
+/// Returns the search text that finds the log lines of a path, such as `POST /checkout`, but not of the paths below it.
+#[must_use]
+pub fn path_search(path: &str) -> String {
+    format!("{path} ")
+}
+
+/// Quotes a word of a suggested command for the shell, if necessary.
+#[must_use]
+pub fn shell_word(text: &str) -> String {
+    let is_safe =
+        !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"/._-+:".contains(&b));
+    if is_safe { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Removes the control characters from untrusted text, and keeps at most `max_chars` characters.

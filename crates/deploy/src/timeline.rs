@@ -59,9 +59,11 @@ fn event_tone(event: &Event) -> Option<Tone> {
     match event.kind()? {
         EventType::AssetsArchived if event.warning() => Some(Tone::Warn),
         EventType::Crashed | EventType::Reverting => Some(Tone::Error),
-        EventType::Unhealthy | EventType::WorkerErrors | EventType::DrainTimedOut | EventType::NodeLost => {
-            Some(Tone::Warn)
-        }
+        EventType::Unhealthy
+        | EventType::WorkerErrors
+        | EventType::PathsBroken
+        | EventType::DrainTimedOut
+        | EventType::NodeLost => Some(Tone::Warn),
         EventType::UnsavedData
         | EventType::DataKept
         | EventType::DataNotKept

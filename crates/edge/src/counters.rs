@@ -11,6 +11,7 @@ use temps_core::model::{EnvironmentId, LATENCY_BUCKETS, Traffic, latency_bucket}
 
 use crate::assets::recent::{RecentUrls, ServedRequest};
 use crate::client::attempts::hedge_limits::HedgeLimits;
+use crate::client::monitoring::request_tally::RequestTally;
 use crate::outcome::{Fault, Outcome};
 use crate::process::activity::ChangeMarker;
 use crate::routing::stall::LATE_RESPONSE;
@@ -129,12 +130,18 @@ impl EnvironmentMeter {
 pub(crate) struct CounterHandle {
     pub(crate) environment: EnvironmentId,
     meter: Arc<EnvironmentMeter>,
-    worker: usize,
+    pub(crate) requests: Arc<RequestTally>,
+    pub(crate) worker: usize,
 }
 
 impl CounterHandle {
-    pub(crate) fn new(environment: EnvironmentId, meter: Arc<EnvironmentMeter>, worker: usize) -> Self {
-        Self { environment, meter, worker }
+    pub(crate) fn new(
+        environment: EnvironmentId,
+        meter: Arc<EnvironmentMeter>,
+        requests: Arc<RequestTally>,
+        worker: usize,
+    ) -> Self {
+        Self { environment, meter, requests, worker }
     }
 
     /// Returns the number of requests on this worker that are waiting for an instance.

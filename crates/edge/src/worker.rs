@@ -30,6 +30,7 @@ use crate::client::connections::certificates::Keyring;
 use crate::client::connections::connection_limit::ConnectionLimiter;
 use crate::client::connections::{Connection, TickClock};
 use crate::client::monitoring::access_log::AccessLog;
+use crate::client::monitoring::request_reporter::RequestTallies;
 use crate::client::network::Network;
 use crate::client::requests::guesses::GuessLimiter;
 use crate::client::requests::request_id::IdGenerator;
@@ -87,6 +88,7 @@ pub(crate) struct SharedState {
     pub(crate) proxy_protocol_networks: Vec<Network>,
     /// `None` if access logging is disabled.
     pub(crate) log: Option<AccessLog>,
+    pub(crate) requests: RequestTallies,
     /// The socket at which the server accepts webhooks.
     pub(crate) webhook_socket: PathBuf,
     pub(crate) spool_space: SpoolSpace,
@@ -243,7 +245,8 @@ impl Worker {
     pub(crate) fn counters_for(&self, route: &Route) -> Rc<CounterHandle> {
         let mut counters = self.counters.borrow_mut();
         let handle = counters.entry(route.environment).or_insert_with(|| {
-            Rc::new(CounterHandle::new(route.environment, Arc::clone(&route.meter), self.index))
+            let requests = self.shared.requests.of(route.environment);
+            Rc::new(CounterHandle::new(route.environment, Arc::clone(&route.meter), requests, self.index))
         });
         Rc::clone(handle)
     }
@@ -358,8 +361,11 @@ impl Worker {
 
     /// Closes timed-out client connections and prunes idle upstream connections.
     pub(crate) fn sweep_connections(&self, now: u32) {
-        self.current_minute
-            .set(u16::try_from((self.shared.uptime.now() / 60_000) & 0xffff).unwrap_or_default());
+        let minute = u16::try_from((self.shared.uptime.now() / 60_000) & 0xffff).unwrap_or_default();
+        if self.current_minute.replace(minute) != minute {
+            // An environment may have been removed, or may get a new meter when it is routed again.
+            self.counters.borrow_mut().retain(|_, handle| Rc::strong_count(handle) > 1);
+        }
         let head_timeout = TickClock::from_duration(self.limits.head_timeout);
         let idle_timeout = TickClock::from_duration(self.limits.idle_timeout);
         // Public addresses leave such a node, but a client follows them only when it reconnects.

@@ -3,6 +3,8 @@
 //! A schedule that names hours follows the local clock: a time that the clock skips is due when the clock jumps, and a
 //! time that it repeats is due only the first time. A schedule for every hour follows elapsed time instead.
 
+pub mod period;
+
 use croner::Cron;
 use croner::errors::CronError;
 use croner::parser::{CronParser, Seconds, Year};
@@ -130,7 +132,8 @@ impl ScheduleError {
 
 /// Looks up a time zone. Falls back to the bundled zones, because a system upgrade can remove names such as
 /// `US/Pacific`.
-fn find_zone(installed: &TimeZoneDatabase, name: &str) -> Option<TimeZone> {
+#[must_use]
+pub fn find_zone(installed: &TimeZoneDatabase, name: &str) -> Option<TimeZone> {
     let zone = installed.get(name).or_else(|_| TimeZoneDatabase::bundled().get(name)).ok()?;
     // Reject `localtime`, which would mean a different zone on each machine.
     (!zone.is_unknown() && !name.eq_ignore_ascii_case("localtime")).then_some(zone)

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde::Deserialize;
 use temps_agent::runtime::docker::NetworkOptions;
+use temps_core::model::{HOUR, Millis};
 use temps_core::text::parse::duration;
 use temps_edge::{Limits, MAX_WORKERS, Network};
 use temps_project::invisible::describe_toml_error;
@@ -45,6 +46,8 @@ pub(crate) struct RawConfig {
     #[serde(default)]
     pub(crate) edge: RawEdge,
     #[serde(default)]
+    pub(crate) logs: RawLogs,
+    #[serde(default)]
     pub(crate) raft: RawRaft,
     #[serde(default)]
     pub(crate) cluster: RawCluster,
@@ -66,6 +69,13 @@ pub(crate) struct RawEdge {
     pub(crate) proxy_protocol: Vec<String>,
     pub(crate) access_log: Option<PathBuf>,
     pub(crate) idle_timeout: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RawLogs {
+    keep: Option<String>,
+    disk_share: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -137,6 +147,10 @@ pub(crate) struct Config {
     pub(crate) edge_access_log: Option<PathBuf>,
     /// Idle timeout for client connections.
     pub(crate) edge_idle_timeout: Duration,
+    /// How long a line of a log is kept.
+    pub(crate) log_keep: Millis,
+    /// The share of the data directory's disk that stored logs may take.
+    pub(crate) log_disk_percent: u64,
     pub(crate) timings: Timings,
     /// How long a node may be silent before the leader marks it lost.
     pub(crate) lease: Duration,
@@ -227,7 +241,10 @@ pub(crate) fn resolve(raw: RawConfig) -> Result<Config> {
         lease >= timings.election_timeout_max * 2,
         "cluster.lease must be at least twice the longest election timeout, or nodes could be marked as lost during a leader election"
     );
+    let (log_keep, log_disk_percent) = log_limits(&raw.logs)?;
     Ok(Config {
+        log_keep,
+        log_disk_percent,
         name,
         data_dir,
         listen_addr,
@@ -259,6 +276,22 @@ pub(crate) fn resolve(raw: RawConfig) -> Result<Config> {
         timings,
         lease,
     })
+}
+
+fn log_limits(RawLogs { keep, disk_share }: &RawLogs) -> Result<(Millis, u64)> {
+    let (keep, share) = (keep.as_deref().unwrap_or("7d"), disk_share.as_deref().unwrap_or("5%"));
+    let millis = duration::parse_retention(keep).with_context(|| format!("logs.keep = {keep:?}"))?;
+    // `3m` is more likely to mean months than minutes, and would delete the logs.
+    ensure!(millis >= HOUR, "logs.keep must be at least 1h, not {keep:?}; write days as in \"30d\"");
+    let percent = share
+        .strip_suffix('%')
+        .and_then(|number| number.trim().parse().ok())
+        .filter(|n| (1..=50).contains(n));
+    Ok((
+        millis,
+        percent
+            .with_context(|| format!("logs.disk_share must be between \"1%\" and \"50%\", not {share:?}"))?,
+    ))
 }
 
 fn validate_host_port(key: &str, value: String) -> Result<String> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use temps_agent::runtime::docker::VolumeUsers;
-use temps_core::model::{ClusterState, Millis, Snapshot, TaskKind, TaskStage, VolumeSet, VolumeTask};
+use temps_core::model::{ClusterState, MINUTE, Millis, Snapshot, TaskKind, TaskStage, VolumeSet, VolumeTask};
 use temps_core::text;
 use temps_core::volumes::adoptable::Adoptable;
 use temps_core::volumes::prepare;
@@ -12,7 +12,6 @@ use temps_core::volumes::prepare;
 use crate::restic::{Access, Listed, Restic};
 use crate::{Result, VolumeEngine, VolumeNode, adoption, backup, engine_error, passes};
 
-const MINUTE: Millis = 60_000;
 /// Time limits for the stages of a volume task. A stage that copies data gets extra time: the data's size
 /// divided by the slowest acceptable transfer rate. That rate is higher while the application is stopped, to
 /// limit the downtime.

@@ -7,6 +7,7 @@
 use temps_core::backups::exposure::DataKind;
 use temps_core::model::{EnvironmentStatus, EventType, Phase, RunState, TaskKind};
 use temps_core::recovery::report::ItemKind;
+pub use temps_core::text::log_stream::LogStream;
 
 use crate::proto;
 
@@ -39,16 +40,6 @@ temps_core::named_enum! {
         Exited = "exited",
         Gone = "gone",
         Lost = "lost",
-    }
-
-    /// Where a line of an instance's log comes from.
-    pub enum LogStream {
-        Out = "out",
-        Err = "err",
-        /// The response that failed a health check.
-        Check = "check",
-        /// Reports that the log could not be read.
-        Notice = "notice",
     }
 
     /// Whether a node has contacted the leader within its lease.
@@ -193,6 +184,29 @@ parsed_fields! {
     Diagnosis.level: Severity,
     Domain.origin: DomainSource,
     Certificate.origin: CertificateSource,
+}
+
+impl proto::LogLine {
+    /// Says where the line comes from, as in `i7 on n1`.
+    #[must_use]
+    pub fn origin(&self) -> String {
+        match (self.instance.as_str(), LogStream::from_name(&self.stream)) {
+            (_, Some(LogStream::Request)) => format!("edge on {}", self.node),
+            ("", _) => self.node.clone(),
+            (instance, _) => {
+                let release = self.release.map(|id| format!(" (r{id})")).unwrap_or_default();
+                format!("{instance}{release} on {}", self.node)
+            }
+        }
+    }
+}
+
+impl proto::LogsRequest {
+    /// Whether the request is a search of everything that is kept, and not for the end of the instances' logs.
+    #[must_use]
+    pub fn is_search(&self) -> bool {
+        [&self.search, &self.level, &self.since, &self.until].iter().any(|filter| !filter.is_empty())
+    }
 }
 
 impl proto::DatabaseCopy {

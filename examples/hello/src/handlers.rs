@@ -129,11 +129,24 @@ impl App {
                 response_with_body(request.into_body().map_err(Into::into).boxed_unsync())
             }
             (&Method::POST, "/count") => self.record_side_effect(request.headers()),
+            (&Method::POST, "/checkout") => {
+                self.check_out(query_param(&request, "country").unwrap_or_default())
+            }
             (&Method::GET, "/file") => self.read_file(),
             (&Method::POST, "/file") => self.append_to_file(request.into_body()).await,
             (&Method::POST, "/flood") => flood_log(query_param(&request, "mb").unwrap_or(1).min(1_000)),
             _ => text_response(StatusCode::NOT_FOUND, "no such page".to_owned()),
         }
+    }
+
+    fn check_out(&self, country: u64) -> Response<GuardedBody> {
+        if self.settings.broken_country != Some(country) {
+            return text_response(StatusCode::OK, "thank you".to_owned());
+        }
+        let traceback =
+            "Traceback (most recent call last):\n  File \"taxes.py\", line 7, in rate\nKeyError: 'country'\n";
+        let _ = std::io::stderr().write_all(traceback.as_bytes());
+        text_response(StatusCode::INTERNAL_SERVER_ERROR, "sorry".to_owned())
     }
 
     fn is_healthy(&self) -> bool {

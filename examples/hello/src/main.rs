@@ -47,6 +47,7 @@ async fn main() {
         logger.log(&format!("configuration is broken, exiting with code {code}"));
         std::process::exit(code);
     }
+    let _held = std::hint::black_box(vec![1_u8; settings.held_megabytes << 20]);
     let app = Arc::new(App::new(settings, logger));
     tokio::spawn(crash_after_delay(Arc::clone(&app)));
     tokio::spawn(leak_memory(Arc::clone(&app)));

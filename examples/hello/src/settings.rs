@@ -30,6 +30,8 @@
 //! | `FILE` | file that `POST /file` appends to and `GET /file` reads |
 //! | `SITE` | directory served instead of the usual pages; `private-*` files are marked private |
 //! | `EAT_MEMORY_AFTER_MS` | starts allocating unbounded memory after this time |
+//! | `HOLD_MB` | holds this much memory |
+//! | `CHECKOUT_BUG` | `POST /checkout?country=N` fails with a traceback for this number |
 //! | `RELAY_TO` | `host:port` that every connection is forwarded to |
 //! | `HTTP2` | serves only HTTP/2, without TLS |
 //! | `JOB_MS` | duration of one worker job; defaults to 1000 |
@@ -87,6 +89,8 @@ pub(crate) struct Settings {
     pub(crate) file: Option<PathBuf>,
     pub(crate) site_dir: Option<PathBuf>,
     pub(crate) leak_memory_after: Option<Duration>,
+    pub(crate) held_megabytes: usize,
+    pub(crate) broken_country: Option<u64>,
     pub(crate) job_duration: Duration,
     pub(crate) migrate_duration: Duration,
     pub(crate) migrate_exit_code: i32,
@@ -136,6 +140,8 @@ impl Settings {
             file: env_string("FILE").map(PathBuf::from),
             site_dir: env_string("SITE").map(PathBuf::from),
             leak_memory_after: env_millis("EAT_MEMORY_AFTER_MS"),
+            held_megabytes: env_parse("HOLD_MB").unwrap_or(0),
+            broken_country: env_parse("CHECKOUT_BUG"),
             job_duration: env_millis("JOB_MS").unwrap_or(Duration::from_secs(1)),
             migrate_duration: env_millis("MIGRATE_MS").unwrap_or_default(),
             migrate_exit_code: env_parse("MIGRATE_EXIT").unwrap_or(0),

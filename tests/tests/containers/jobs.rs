@@ -175,10 +175,12 @@ fn reported_failure_keeps_its_output_while_the_job_keeps_failing() -> Result {
     let output = first_output()?;
     check!(output.contains("exited with code 7") && !output.contains("unavailable"), "{output}");
 
-    // Delete the run's log, as a node does when later runs print too much.
+    // Delete the run's log, as a runtime does when later runs print too much. The archive still has it.
     let run = await_run(&cluster, "night", "report", 1, "failed")?;
     let instance = run["instance"].as_str().unwrap_or("none");
     std::fs::remove_dir_all(cluster.nodes[0].dir().join("logs").join(instance))?;
+    check_eq!(first_output()?, output, "the output from the archive");
+    std::fs::remove_dir_all(cluster.nodes[0].dir().join("logs/archive"))?;
     let output = first_output()?;
     check!(output.contains("exited with code 7") && output.contains("full log is unavailable"), "{output}");
     cluster.close()

@@ -15,6 +15,7 @@ mod import;
 mod isolation;
 mod jobs;
 mod links;
+mod logs;
 mod lost;
 mod mistakes;
 mod orphans;

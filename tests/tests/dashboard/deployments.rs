@@ -29,6 +29,7 @@ pub(crate) const FORMS: &[&str] = &[
     "CancelDeployment",
     "deployments.html",
     "logs.html",
+    "requests.html",
 ];
 
 const OVERVIEW: &str = "/projects/shop/production";
@@ -47,7 +48,10 @@ fn forms_work_in_a_browser() -> Result {
     stored_releases(&cluster, &walk)?;
     canary(&cluster, &walk)?;
     check_pages_fit(&walk, &["/deploy", "/deployments", "/deployments/1", "/instances/1"])?;
-    check_pages_fit(&walk, &[&newest_page(&cluster)?, "/projects/blog/production/logs"])?;
+    check_pages_fit(
+        &walk,
+        &[&newest_page(&cluster)?, "/projects/blog/production/logs", "/projects/blog/production/requests"],
+    )?;
     walk.finish()?;
     cluster.close()
 }
@@ -64,6 +68,11 @@ fn filters(walk: &Walk) {
         .accepts_any_text()
         .shows("apples")
         .hides("pears")
+        .run();
+    walk.form("requests.html", "/projects/blog/production/requests")
+        .fill("since", "last Tuesday")
+        .invalid("since", "soon", "is not a time")
+        .shows("No requests in this period")
         .run();
 }
 

@@ -42,6 +42,12 @@ fn live() -> Result {
 
 #[test]
 #[ignore = "slow"]
+fn logs() -> Result {
+    bench("logs 100")
+}
+
+#[test]
+#[ignore = "slow"]
 fn nodes() -> Result {
     bench("nodes 3")
 }

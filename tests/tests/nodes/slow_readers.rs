@@ -60,7 +60,7 @@ fn unread_logs_do_not_delay_other_readers_or_projects() -> Result {
         let mut follow = curl(cluster, &format!("{path}&search=finished"));
         readers.push(Reader(follow.stdout(File::create(&output)?).spawn()?));
         wait::until("a reader gets the last line of each worker", DEPLOY_TIMEOUT, || {
-            fs::read_to_string(&output).is_ok_and(|events| events.matches("data:").count() == 3)
+            fs::read_to_string(&output).is_ok_and(|events| events.matches("finished").count() == 3)
         })?;
 
         cluster.deploy_ok(&App::named("quiet", "v1")?)?;

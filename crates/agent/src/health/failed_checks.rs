@@ -13,9 +13,11 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use temps_core::model::{InstanceId, Spec};
 use temps_core::nodes::assignment::InstanceTask;
 use temps_core::text::escape::to_printable;
+use temps_logs::Archive;
 use tokio::sync::broadcast;
 
 use super::probe::UnexpectedResponse;
+use crate::archive::origin_of;
 use crate::logs::{self, LogLine, MAX_TAIL_LINE_BYTES, RetainedLogs, Source, Until};
 
 /// Capacity of the broadcast channel. A log reader that falls further behind misses responses.
@@ -24,12 +26,18 @@ const MAX_UNREAD_RESPONSES: usize = 64;
 /// Stores the response to the latest failed health check of each instance on this node.
 pub(crate) struct FailedChecks {
     stored: RetainedLogs,
+    /// Keeps every response for searches.
+    archive: Arc<Archive>,
     recorded: broadcast::Sender<(InstanceId, Arc<[LogLine]>)>,
 }
 
 impl FailedChecks {
-    pub(crate) fn open(dir: PathBuf) -> io::Result<Self> {
-        Ok(Self { stored: RetainedLogs::open(dir)?, recorded: broadcast::Sender::new(MAX_UNREAD_RESPONSES) })
+    pub(crate) fn open(dir: PathBuf, archive: Arc<Archive>) -> io::Result<Self> {
+        Ok(Self {
+            stored: RetainedLogs::open(dir)?,
+            archive,
+            recorded: broadcast::Sender::new(MAX_UNREAD_RESPONSES),
+        })
     }
 
     /// Replaces the stored response of an instance. `spec` is the configuration of the instance's release.
@@ -45,13 +53,14 @@ impl FailedChecks {
         let to_line =
             |text: String| LogLine { at, source: Source::Check, is_complete: true, bytes: text.into() };
         secrets.extend(variables_of(task, spec));
-        let lines: Arc<[LogLine]> = describe(response, &secrets).into_iter().map(to_line).collect();
+        let texts = describe(response, &secrets);
+        let lines: Arc<[LogLine]> = texts.iter().cloned().map(to_line).collect();
         let mut copy = self.stored.start_copy(id, &format!("{} ({})", task.project, task.environment))?;
         lines.iter().for_each(|line| copy.write(line));
         self.stored.finish_copy(copy)?;
         // Ignore the error, which only means that no client is following a log.
         let _ = self.recorded.send((id, lines));
-        Ok(())
+        self.archive.add_check(task.instance.environment, &origin_of(&task.instance), at, &texts)
     }
 
     pub(super) fn forget(&self, instance: InstanceId) -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Reads resource usage of processes and the machine from `/proc`. Unreadable values count as zero.
 
+mod memory_limits;
 mod sampler;
 
 use std::fs::read_to_string;

@@ -22,6 +22,10 @@ pub(crate) fn masked_lines(
     let lines = lines.map(Some).chain(stream::iter([None])).flat_map(move |line| {
         let [out, err] = &mut streams;
         let released = match line {
+            Some(Ok(line)) if line.source == Source::Notice => {
+                (*out, *err) = (OutputStream::new(Source::Out), OutputStream::new(Source::Err));
+                [Some(Ok(line)), None]
+            }
             Some(Ok(line)) if line.source == Source::Out => [out.push(&mask, line).map(Ok), None],
             Some(Ok(line)) => [err.push(&mask, line).map(Ok), None],
             Some(Err(error)) => [Some(Err(error)), None],

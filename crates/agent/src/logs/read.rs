@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::Stream;
+use temps_core::model::Millis;
 
 use super::{LOG_FILES, LogLine};
 use crate::supervise::EXIT_FILE;
@@ -32,38 +33,29 @@ pub enum Until {
     Exited,
 }
 
-/// Streams the last `tail` lines of the log in `dir`, then follows new lines as `until` specifies. Lines that
-/// are rotated out before they can be read are skipped.
+/// Where to begin reading a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// This many lines before the end.
+    Tail(usize),
+    /// At this time or somewhat earlier.
+    Time(Millis),
+}
+
+/// Streams the last `tail` lines of the log in `dir`, then follows new lines as `until` specifies. A notice stands in
+/// for lines that are rotated out before they can be read.
 pub fn lines(dir: PathBuf, tail: usize, until: Until) -> impl Stream<Item = io::Result<LogLine>> + Send {
-    follow(LogReader {
-        dir,
-        retained_dir: None,
-        tail: Some(tail),
-        until,
-        cursor: None,
-        pending_lines: VecDeque::new(),
-    })
+    lines_with_fallback(dir, None, Start::Tail(tail), until)
 }
 
 /// Like [`lines`], but falls back to `retained_dir`, which holds the log after its instance is removed.
 pub(crate) fn lines_with_fallback(
     dir: PathBuf,
-    retained_dir: PathBuf,
-    tail: usize,
+    retained_dir: Option<PathBuf>,
+    start: Start,
     until: Until,
 ) -> impl Stream<Item = io::Result<LogLine>> + Send {
-    let retained_dir = Some(retained_dir);
-    follow(LogReader {
-        dir,
-        retained_dir,
-        tail: Some(tail),
-        until,
-        cursor: None,
-        pending_lines: VecDeque::new(),
-    })
-}
-
-fn follow(reader: LogReader) -> impl Stream<Item = io::Result<LogLine>> + Send {
+    let reader = LogReader { dir, retained_dir, start, until, cursor: None, pending_lines: VecDeque::new() };
     futures_util::stream::try_unfold(reader, LogReader::next)
 }
 
@@ -72,7 +64,7 @@ fn follow(reader: LogReader) -> impl Stream<Item = io::Result<LogLine>> + Send {
 pub fn last_lines(dir: &Path, n: usize) -> Vec<String> {
     let mut queue = VecDeque::new();
     let mut read = || -> io::Result<()> {
-        let Some(mut cursor) = Cursor::open(dir, n)? else { return Ok(()) };
+        let Some(mut cursor) = Cursor::open(dir, Start::Tail(n))? else { return Ok(()) };
         while let ReadOutcome::Read | ReadOutcome::Switched = cursor.step(dir, &mut queue)? {
             // Keep only the last `n` lines. More may have been written since the start position was chosen.
             while queue.len() > n {
@@ -89,8 +81,7 @@ struct LogReader {
     dir: PathBuf,
     /// The directory that the log moves to when `dir` is removed.
     retained_dir: Option<PathBuf>,
-    /// Number of trailing lines to read first; `None` to read the log from the beginning.
-    tail: Option<usize>,
+    start: Start,
     until: Until,
     cursor: Option<Cursor>,
     pending_lines: VecDeque<LogLine>,
@@ -122,7 +113,7 @@ impl LogReader {
         // Check for an exit before reading, so that the final read cannot miss any lines.
         let is_final_read = self.until == Until::Now || has_exited(&self.dir);
         if self.cursor.is_none() {
-            self.cursor = Cursor::open(&self.dir, self.tail.unwrap_or(usize::MAX))?;
+            self.cursor = Cursor::open(&self.dir, self.start)?;
         }
         let step = match self.cursor.as_mut() {
             Some(cursor) => cursor.step(&self.dir, &mut self.pending_lines)?,
@@ -134,7 +125,7 @@ impl LogReader {
             ReadOutcome::Idle if is_final_read => Progress::Finished,
             ReadOutcome::Idle => {
                 // A log that appears later is read from its beginning.
-                self.tail = None;
+                self.start = Start::Time(0);
                 Progress::CaughtUp
             }
         })
@@ -172,29 +163,38 @@ struct Cursor {
     buf: BytesMut,
     /// Whether the log was rotated, which means that no more lines will be written to this file.
     is_rotated: bool,
+    /// The time of the last line that was read.
+    latest: Millis,
 }
 
 impl Cursor {
-    /// Opens a cursor positioned at the start of the last `tail` lines. Returns `None` if there is no log.
-    fn open(dir: &Path, tail: usize) -> io::Result<Option<Self>> {
-        let mut remaining_lines = tail;
+    /// Returns `None` if there is no log.
+    fn open(dir: &Path, mut start: Start) -> io::Result<Option<Self>> {
         let mut oldest_cursor = None;
         for name in LOG_FILES {
             let Some(mut file) = open_if_exists(&dir.join(name))? else { continue };
-            let (start, line_count) = find_tail_start(&mut file, remaining_lines)?;
-            file.seek(SeekFrom::Start(start))?;
-            oldest_cursor = Some(Self::from_file(file)?);
-            remaining_lines -= line_count.min(remaining_lines);
-            if remaining_lines == 0 {
+            let (offset, is_found) = match &mut start {
+                Start::Tail(remaining_lines) => {
+                    let (offset, line_count) = find_tail_start(&mut file, *remaining_lines)?;
+                    *remaining_lines -= line_count.min(*remaining_lines);
+                    (offset, *remaining_lines == 0)
+                }
+                Start::Time(time) => {
+                    find_line_before(&mut file, *time)?.map_or((0, false), |offset| (offset, true))
+                }
+            };
+            file.seek(SeekFrom::Start(offset))?;
+            oldest_cursor = Some(Self::from_file(file, 0)?);
+            if is_found {
                 break;
             }
         }
         Ok(oldest_cursor)
     }
 
-    fn from_file(file: File) -> io::Result<Self> {
+    fn from_file(file: File, latest: Millis) -> io::Result<Self> {
         let inode = file.metadata()?.ino();
-        Ok(Self { file, inode, buf: BytesMut::new(), is_rotated: false })
+        Ok(Self { file, inode, buf: BytesMut::new(), is_rotated: false, latest })
     }
 
     fn step(&mut self, dir: &Path, queue: &mut VecDeque<LogLine>) -> io::Result<ReadOutcome> {
@@ -205,13 +205,14 @@ impl Cursor {
             self.decode_lines(queue);
             return Ok(ReadOutcome::Read);
         }
-        let Some(newer_file) = self.next_file(dir)? else { return Ok(ReadOutcome::Idle) };
+        let Some((newer_file, is_next)) = self.next_file(dir)? else { return Ok(ReadOutcome::Idle) };
         if !self.is_rotated {
             // Read this file once more: lines may have been written between the last read and the rotation.
             self.is_rotated = true;
             return Ok(ReadOutcome::Switched);
         }
-        *self = Self::from_file(newer_file)?;
+        queue.extend((!is_next).then(|| LogLine::gap(self.latest)));
+        *self = Self::from_file(newer_file, self.latest)?;
         Ok(ReadOutcome::Switched)
     }
 
@@ -222,20 +223,21 @@ impl Cursor {
             let line = complete_lines.split_to(end + 1);
             queue.extend(LogLine::decode(&line.slice(..end)));
         }
+        self.latest = queue.back().map_or(self.latest, |line| line.at);
     }
 
-    /// Opens the next newer file, if there is one.
-    fn next_file(&self, dir: &Path) -> io::Result<Option<File>> {
+    /// Opens the next newer file, if there is one. Also returns whether it is known to follow the current file.
+    fn next_file(&self, dir: &Path) -> io::Result<Option<(File, bool)>> {
         let mut newer_file = None;
         for name in LOG_FILES {
             let Some(file) = open_if_exists(&dir.join(name))? else { continue };
             if file.metadata()?.ino() == self.inode {
-                return Ok(newer_file);
+                return Ok(newer_file.map(|file| (file, true)));
             }
             newer_file = Some(file);
         }
         // The current file was rotated out, so continue with the oldest remaining file.
-        Ok(newer_file)
+        Ok(newer_file.map(|file| (file, false)))
     }
 }
 
@@ -268,6 +270,24 @@ fn find_tail_start(file: &mut File, count: usize) -> io::Result<(u64, usize)> {
         }
     }
     Ok((0, newline_count))
+}
+
+/// Returns the offset of a line that is older than `time`, not far before the newer ones. It checks one line of each
+/// block, from the end of the file.
+fn find_line_before(file: &mut File, time: Millis) -> io::Result<Option<u64>> {
+    let length = file.seek(SeekFrom::End(0))?;
+    for offset in
+        (0..length.div_ceil(READ_BUFFER_BYTES as u64)).rev().map(|block| block * READ_BUFFER_BYTES as u64)
+    {
+        file.seek(SeekFrom::Start(offset))?;
+        let (mut reader, mut line) = (BufReader::new(&mut *file), Vec::new());
+        let skipped = if offset == 0 { 0 } else { reader.skip_until(b'\n')? };
+        reader.read_until(b'\n', &mut line)?;
+        if LogLine::decode(&line.into()).is_some_and(|line| line.at < time) {
+            return Ok(Some(offset + skipped as u64));
+        }
+    }
+    Ok(None)
 }
 
 /// Strips control characters and escape sequences. The text stays whole, because a truncated secret could not be

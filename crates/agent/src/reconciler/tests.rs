@@ -70,8 +70,15 @@ impl Harness {
             disk_paths: vec![Path::new("/").to_owned()],
             lease,
             seal: temps_identity::seal::Seal::from_ca_key("test"),
+            archive: temps_logs::Archive::open(
+                dir.path().join("archive"),
+                temps_logs::Limits { keep: u64::MAX, max_bytes: u64::MAX },
+            )
+            .into(),
         };
-        let failed_checks = FailedChecks::open(dir.path().join("failed-checks")).expect("open failed checks");
+        let failed_checks =
+            FailedChecks::open(dir.path().join("failed-checks"), Arc::clone(&options.archive))
+                .expect("open failed checks");
         let (reconciler, events) = Reconciler::new(options, view_tx, Arc::new(failed_checks));
         Self { reconciler, events, view: view_rx, runtime, ledger, peers, builder, dir }
     }

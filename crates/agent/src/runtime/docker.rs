@@ -47,7 +47,7 @@ use super::{Asset, InstanceJob, ListedInstance, RunInfo, Runtime, StartError};
 use crate::files;
 use crate::host::sockets;
 use crate::host::usage::machine_oom_kills;
-use crate::logs::{self, LogLine, RetainedLogs, Until};
+use crate::logs::{self, LogLine, RetainedLogs, Start, Until};
 
 pub(crate) use self::container::build_limiter::BuildLimiter;
 pub use self::engine::advice::Advice;
@@ -423,16 +423,16 @@ impl Runtime for DockerRuntime {
         Ok(networks_result.and(volumes_result)?)
     }
 
-    fn logs(
+    fn logs_from(
         &self,
         instance: InstanceId,
-        tail: usize,
+        start: Start,
         until: Until,
     ) -> BoxStream<'static, io::Result<LogLine>> {
         let retained_path = self.retained_logs.log_dir(instance);
         if retained_path.exists() {
-            return logs::lines(retained_path, tail, Until::Now).boxed();
+            return logs::lines_with_fallback(retained_path, None, start, Until::Now).boxed();
         }
-        container_log::lines(Arc::clone(&self.engine), self.owner.clone(), instance, tail, until)
+        container_log::lines(Arc::clone(&self.engine), self.owner.clone(), instance, start, until)
     }
 }

@@ -42,7 +42,7 @@ use super::{
 use crate::files;
 use crate::host::confine::{self, Confinement};
 use crate::host::{proc, sockets, usage};
-use crate::logs::{self, LogLine, RetainedLogs, Until};
+use crate::logs::{self, LogLine, RetainedLogs, Start, Until};
 use crate::supervise::ExitRecord;
 
 /// Poll interval while waiting for a running process to exit. Polling is only a fallback, because the kernel
@@ -415,16 +415,16 @@ impl Runtime for ProcessRuntime {
         self.retained_logs.evict()
     }
 
-    fn logs(
+    fn logs_from(
         &self,
         instance: InstanceId,
-        tail: usize,
+        start: Start,
         until: Until,
     ) -> BoxStream<'static, io::Result<LogLine>> {
         Box::pin(logs::lines_with_fallback(
             self.instance_dir(instance).path,
-            self.retained_logs.log_dir(instance),
-            tail,
+            Some(self.retained_logs.log_dir(instance)),
+            start,
             until,
         ))
     }

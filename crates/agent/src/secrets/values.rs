@@ -4,7 +4,7 @@
 //! `temps.toml` or the environment has the same value as an ordinary variable.
 
 use temps_core::model::{
-    ClusterState, Environment, Instance, PREVIEW_ENVIRONMENT, Redacted, Release, Variables,
+    ClusterState, Environment, EnvironmentId, Instance, PREVIEW_ENVIRONMENT, Redacted, Release, Variables,
 };
 use temps_core::previews::config_layers;
 use temps_core::workload::Workload;
@@ -44,10 +44,10 @@ pub(super) fn of_release(state: &ClusterState, instance: &Instance) -> Vec<Redac
     release.map(|release| given_to(state, instance, [&release.variables, &release.files])).unwrap_or_default()
 }
 
-/// Returns the current secrets of the instance's environment, which may have been ordinary variables when the
+/// Returns the current secrets of an environment, which may have been ordinary variables when an
 /// instance started. For a managed database, these are the passwords that its containers get while they run.
-pub(super) fn current(state: &ClusterState, instance: &Instance) -> Vec<Redacted> {
-    let Some(environment) = state.environments.get(&instance.environment) else { return Vec::new() };
+pub(super) fn current(state: &ClusterState, id: EnvironmentId) -> Vec<Redacted> {
+    let Some(environment) = state.environments.get(&id) else { return Vec::new() };
     let Some(database) = Workload::of(state, environment).database() else {
         return own_and_inherited(state, environment);
     };

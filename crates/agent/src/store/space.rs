@@ -24,6 +24,14 @@ pub(crate) struct DiskSpace {
     pub(crate) size: u64,
 }
 
+/// Returns the size of the file system that contains `path`.
+///
+/// # Errors
+/// Fails if the path does not exist.
+pub fn disk_size(path: &Path) -> io::Result<u64> {
+    Ok(DiskSpace::of(path)?.size)
+}
+
 impl DiskSpace {
     /// Measures the file systems that contain `paths`, and returns the one with the least free space.
     pub(crate) fn fullest(paths: &[PathBuf]) -> Option<Self> {

@@ -19,7 +19,7 @@ use temps_ledger::{Leadership, Ledger, LedgerError, Proposal};
 use tokio::sync::{Notify, watch};
 
 use crate::build::{Build, BuildError, OnBuilt};
-use crate::logs::{LogLine, Until};
+use crate::logs::{LogLine, Start, Until};
 use crate::runtime::exec::{Exec, ExecTarget};
 use crate::runtime::{InstanceJob, ListedInstance, RunInfo, RunState, Runtime, StartError};
 use crate::store::{ByteStream, Fetch};
@@ -202,7 +202,7 @@ impl Runtime for FakeRuntime {
         Ok(())
     }
 
-    fn logs(&self, _: InstanceId, _: usize, _: Until) -> BoxStream<'static, io::Result<LogLine>> {
+    fn logs_from(&self, _: InstanceId, _: Start, _: Until) -> BoxStream<'static, io::Result<LogLine>> {
         self.log_streams.lock().pop_front().unwrap_or_else(|| Box::pin(futures_util::stream::empty()))
     }
 }

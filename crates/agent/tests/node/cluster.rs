@@ -180,6 +180,11 @@ impl Cluster {
             disk_paths: vec![self.fixture.data_dir()],
             lease: self.lease,
             seal: temps_identity::seal::Seal::from_ca_key("test"),
+            archive: temps_logs::Archive::open(
+                self.fixture.data_dir().join("archive"),
+                temps_logs::Limits { keep: u64::MAX, max_bytes: u64::MAX },
+            )
+            .into(),
         })
         .expect("opened")
     }

@@ -11,17 +11,18 @@ use temps_core::text;
 use temps_wire::proto::{
     BuildLogRequest, GetDeploymentRequest, GetSettingsRequest, Instance, LogLine, LogsRequest,
 };
-use temps_wire::states::InstanceState;
+use temps_wire::states::{InstanceState, LogStream};
+use temps_wire::wording::logs::{DEFAULT_TAIL, NO_MATCH, command};
 
 use super::environment::load_environment;
 use super::layout::Layout;
+use super::period::Period;
 use super::session::Session;
 use super::tabs::Tabs;
 use super::{PageResult, format, render};
 use crate::operations::Operations;
 
-/// Default and maximum number of lines shown per instance. The default matches `temps logs`.
-const DEFAULT_LINE_COUNT: u32 = 100;
+/// Maximum number of lines shown per instance, or of matches.
 const MAX_LINES: u32 = 2_000;
 /// Maximum bytes shown per line and per page.
 const MAX_LINE_BYTES: usize = 4 << 10;
@@ -47,11 +48,14 @@ pub(super) struct LogsQuery {
     checks: String,
     /// The only instance to show, such as a run of a job.
     instance: Option<u64>,
+    /// Number of lines around each match.
+    #[serde(default)]
+    context: String,
 }
 
 impl LogsQuery {
     fn tail(&self) -> u32 {
-        self.lines.parse().unwrap_or(DEFAULT_LINE_COUNT).clamp(1, MAX_LINES)
+        self.lines.parse().unwrap_or(DEFAULT_TAIL).clamp(1, MAX_LINES)
     }
 }
 
@@ -69,24 +73,46 @@ struct EnvironmentLogsPage {
     tabs: Tabs,
     /// Number of health check log lines that were filtered out.
     hidden_checks: usize,
+    period: Period,
+    request: LogsRequest,
+    /// Why the period was refused.
+    error: String,
+    /// The end of the period of a search's earlier matches, if there are any.
+    earlier: Option<String>,
+    /// What the reader must know without scrolling to the end of a search.
+    remarks: Vec<String>,
 }
 
 impl EnvironmentLogsPage {
     /// Returns the CLI command that prints the full log.
     fn cli_command(&self) -> String {
-        let Self { project, environment, query, .. } = self;
         // The process name comes from the URL and is untrusted.
-        let is_known_process = query.process == RELEASE_PROCESS || self.processes.contains(&query.process);
-        let process = if is_known_process { format!(" --process {}", query.process) } else { String::new() };
-        let instance = query.instance.map(|id| format!(" --instance i{id}")).unwrap_or_default();
-        format!("temps logs -p {project} -e {environment}{process}{instance} --tail {}", query.tail())
+        let process = if self.is_unknown_process() { String::new() } else { self.query.process.clone() };
+        command(&LogsRequest { process, ..self.request.clone() })
     }
 
     /// Returns the URL that filters the log by `level`.
     fn level_url(&self, level: &str) -> String {
-        let params = [("process", self.query.process.as_str()), ("level", level), ("q", &self.query.q)];
-        let instance = self.query.instance.map(|id| format!("&instance={id}")).unwrap_or_default();
-        format!("?{}{instance}", serde_urlencoded::to_string(params).unwrap_or_default())
+        self.url(level, &self.period)
+    }
+
+    fn earlier_url(&self, until: &str) -> String {
+        let mut period = self.period.clone();
+        until.clone_into(&mut period.until);
+        self.url(&self.query.level, &period)
+    }
+
+    fn url(&self, level: &str, period: &Period) -> String {
+        let LogsQuery { process, lines, q, context, instance, .. } = &self.query;
+        let instance = instance.map(|id| id.to_string()).unwrap_or_default();
+        period.query_with(&[
+            ("process", process),
+            ("level", level),
+            ("q", q),
+            ("context", context),
+            ("lines", lines),
+            ("instance", &instance),
+        ])
     }
 
     /// Whether the selected process is missing from the latest release, for example because it was removed.
@@ -124,7 +150,7 @@ impl From<LogLine> for Line {
             text.truncate(text.trim_end_matches('\u{fffd}').len());
             text.push('…');
         }
-        Self { wall_ms: line.wall_ms, origin: line_origin(&line), level: line.level, text }
+        Self { wall_ms: line.wall_ms, origin: line.origin(), level: line.level, text }
     }
 }
 
@@ -134,13 +160,6 @@ fn is_health_check(line: &LogLine, path: &str) -> bool {
     let text = String::from_utf8_lossy(&line.text);
     let mut words = text.split([' ', '\t', '"', '\'', ',']);
     path.len() > 1 && line.level.is_empty() && text.contains("GET") && words.any(|word| word == path)
-}
-
-fn line_origin(line: &LogLine) -> String {
-    match line.instance.as_str() {
-        "" => line.node.clone(),
-        instance => format!("{instance} on {}", line.node),
-    }
 }
 
 fn is_too_long(line: &LogLine) -> bool {
@@ -195,7 +214,11 @@ impl LogExcerpt {
             .map(|(line, _)| line)
             .collect();
         let mut line_counts = Vec::<(String, usize)>::new();
-        for origin in retained_lines.iter().map(line_origin) {
+        for origin in retained_lines
+            .iter()
+            .filter(|line| line.stream != LogStream::Notice.as_str())
+            .map(LogLine::origin)
+        {
             match line_counts.iter_mut().find(|(name, _)| *name == origin) {
                 Some((_, n)) => *n += 1,
                 None => line_counts.push((origin, 1)),
@@ -224,6 +247,7 @@ impl LogExcerpt {
 pub(super) async fn environment_logs(
     Path((project, environment)): Path<(String, String)>,
     Query(query): Query<LogsQuery>,
+    Query(period): Query<Period>,
     session: Session,
 ) -> PageResult {
     let context = &session.context;
@@ -234,7 +258,13 @@ pub(super) async fn environment_logs(
     let is_selected = |i: &Instance| query.process.is_empty() || i.process == query.process;
     let is_lost = |i: &Instance| i.state() == Some(InstanceState::Lost);
     let lost_instances = env.instances.into_iter().filter(|i| is_lost(i) && is_selected(i)).collect();
+    let resolved = period.resolve();
+    let (error, (since, until)) =
+        (resolved.as_ref().err().cloned().unwrap_or_default(), resolved.unwrap_or_default());
     let request = LogsRequest {
+        since,
+        until,
+        context: query.context.parse().unwrap_or_default(),
         project: project.clone(),
         environment: environment.clone(),
         process: query.process.clone(),
@@ -245,10 +275,11 @@ pub(super) async fn environment_logs(
         instance: query.instance,
         ..LogsRequest::default()
     };
-    let mut lines: Vec<LogLine> = match exists {
-        true => Operations::logs(context, caller(), request).await?.try_collect().await?,
+    let mut lines: Vec<LogLine> = match exists && error.is_empty() {
+        true => Operations::logs(context, caller(), request.clone()).await?.try_collect().await?,
         false => Vec::new(),
     };
+    let mut earlier = lines.extract_if(.., |line| !line.earlier.is_empty()).last().map(|line| line.earlier);
     let total_lines = lines.len();
     if query.checks.is_empty() && query.q.is_empty() {
         let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
@@ -260,7 +291,21 @@ pub(super) async fn environment_logs(
         lines.retain(|line| !is_health_check(line, &path));
     }
     let hidden_checks = total_lines - lines.len();
-    let excerpt = LogExcerpt::from_newest_lines(lines, query.tail());
+    let mut remarks = Vec::new();
+    if request.is_search() {
+        let is_general = |line: &mut LogLine| {
+            line.stream == LogStream::Notice.as_str() && line.text.starts_with(b"temps: cannot read")
+        };
+        remarks.extend(
+            lines.extract_if(.., is_general).map(|line| String::from_utf8_lossy(&line.text).into_owned()),
+        );
+        remarks.extend(
+            (lines.is_empty() && error.is_empty() && !query.q.is_empty()).then(|| NO_MATCH.to_owned()),
+        );
+        earlier = drop_oldest(&mut lines).or(earlier);
+    }
+    let excerpt =
+        LogExcerpt::from_newest_lines(lines, if request.is_search() { u32::MAX } else { query.tail() });
     let layout = Layout::new(&session, "/").await;
     render(&EnvironmentLogsPage {
         layout,
@@ -272,7 +317,23 @@ pub(super) async fn environment_logs(
         excerpt,
         tabs,
         hidden_checks,
+        period,
+        request,
+        error,
+        earlier,
+        remarks,
     })
+}
+
+/// Drops the oldest lines of a search that do not fit on a page. Returns the `until` that shows them.
+fn drop_oldest(lines: &mut Vec<LogLine>) -> Option<String> {
+    let mut bytes = 0;
+    let last_dropped = lines.iter().rposition(|line| {
+        bytes += line.text.len().min(MAX_LINE_BYTES) + LINE_OVERHEAD_BYTES;
+        bytes > MAX_PAGE_BYTES
+    })?;
+    let newest_ms = lines.drain(..=last_dropped).map(|line| line.wall_ms).max()?;
+    Some(temps_schedule::period::format_nanos((newest_ms + 1) * temps_logs::NANOS_PER_MS))
 }
 
 pub(super) async fn build_log(Path(number): Path<u64>, session: Session) -> PageResult {

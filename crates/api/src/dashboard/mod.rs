@@ -25,11 +25,13 @@ mod live;
 mod logs;
 mod nodes;
 mod notifications;
+mod period;
 mod phases;
 mod plot;
 mod previews;
 mod problems;
 mod projects;
+mod requests;
 mod rollout;
 pub(crate) mod session;
 mod sparkline;
@@ -106,6 +108,7 @@ fn pages() -> Router<ApiContext> {
         .route("/projects/{project}", get(environment::redirect_to_default_environment))
         .route("/projects/{project}/{environment}", get(environment::overview_page))
         .route("/projects/{project}/{environment}/deployments", get(deployments::list_for_environment))
+        .route("/projects/{project}/{environment}/requests", get(requests::page))
         .route("/projects/{project}/{environment}/logs", get(logs::environment_logs))
         .route("/projects/{project}/{environment}/jobs", get(jobs::list_page))
         .route("/projects/{project}/{environment}/volumes", get(volumes::list_page))

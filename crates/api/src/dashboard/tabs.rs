@@ -9,9 +9,10 @@ pub(super) struct Tabs {
 }
 
 /// Each tab's last path segment and label.
-const TABS: [(&str, &str); 8] = [
+const TABS: [(&str, &str); 9] = [
     ("", "Overview"),
     ("deployments", "Deployments"),
+    ("requests", "Requests"),
     ("logs", "Logs"),
     ("jobs", "Jobs"),
     ("volumes", "Volumes"),

@@ -141,6 +141,7 @@ table! {
     post "/projects/{project}/previews/password" renew_preview_password body RenewPreviewPasswordRequest => PreviewChanged, "repositories", "Rotate the password for all of a project's previews";
 
     get "/projects/{project}/environments/{environment}/metrics" get_history query GetHistoryRequest => GetHistoryResponse, "projects", "Read requests, errors and response times over time, from all nodes";
+    get "/projects/{project}/environments/{environment}/paths" get_paths query GetPathsRequest => GetPathsResponse, "projects", "List the paths with the most failed requests and the most time";
     get "/projects/{project}/environments/{environment}/usage" get_usage query GetUsageRequest => UsageHistory, "projects", "Read the CPU, memory, disk and network usage of instances";
     get "/usage" get_node_usage query GetNodeUsageRequest => UsageHistory, "nodes", "Read the CPU, memory, disk and network usage of nodes";
     get "/traffic" get_traffic query GetTrafficRequest => GetTrafficResponse, "projects", "Read request counts for the last hour by environment and by node";

@@ -3,9 +3,10 @@ use temps_core::model::{
     DeploymentId, EnvironmentId, Exit, InstanceId, NodeId, ObservedState, ReleaseId, Role,
 };
 use temps_identity::token::ApiToken;
-use temps_ledger::Ledger;
+use temps_ledger::{Ledger, wall_clock};
+use temps_logs::requests::{PathCounts, PathRow, Report, RequestLine};
 use temps_wire::client::Api;
-use temps_wire::proto::{LogLine, LogsRequest};
+use temps_wire::proto::{GetPathsRequest, LogLine, LogsRequest};
 use tokio::time::timeout;
 use tonic::Streaming;
 
@@ -190,4 +191,162 @@ async fn follow_picks_up_new_instances() {
     assert_eq!(next_line(&mut lines).await, "i2 node-2 c");
     cluster.nodes[1].logs.write(2, 40, "d");
     assert_eq!(next_line(&mut lines).await, "i2 node-2 d");
+}
+
+/// Has the edge of a node report a failed checkout at i1, and two slow pages.
+pub(super) fn report_failure(cluster: &Cluster, node: usize, at: u64) {
+    let (release, path) = (Some(ReleaseId(1)), "POST /checkout".to_owned());
+    let row = |path: &str, requests, failed, micros| PathRow {
+        path: path.to_owned(),
+        release,
+        counts: PathCounts { requests, failed, micros },
+    };
+    let paths = vec![row(&path, 5, 1, 5_000), row("GET /", 2, 0, 3_000_000)];
+    let (instance, request_id) = (Some(InstanceId(1)), format!("id-{at}"));
+    let line = RequestLine {
+        at,
+        path,
+        status: Some(500),
+        duration: 30,
+        instance,
+        release,
+        request_id,
+        has_failed: true,
+        reason: None,
+    };
+    let report = Report { environment: EnvironmentId(1), paths, lines: vec![line], has_dropped_lines: false };
+    cluster.nodes[node].logs.archive.add_report(report, &|_| "web".to_owned(), &<[u8]>::to_vec, at).unwrap();
+}
+
+fn failure_line(at: u64) -> String {
+    format!("ERROR POST /checkout 500 30ms instance=i1 release=r1 request_id=id-{at}")
+}
+
+#[tokio::test]
+async fn request_id_leads_to_the_traceback_on_another_node() {
+    let cluster = Cluster::start(2).await;
+    deploy(&cluster.client(), "v1").await;
+    for (instance, at, text) in [
+        (1, 5_000, "ERROR of an earlier request"),
+        (2, 9_990, "ERROR of another instance"),
+        (1, 9_990, "TypeError: no country"),
+        (1, 9_990, "    at rate (taxes.js:7)"),
+        (1, 9_995, "GET / 200"),
+    ] {
+        cluster.nodes[1].logs.write(instance, at, text);
+    }
+    report_failure(&cluster, 0, 10_000);
+    let lines = open_logs(&cluster, LogsRequest { search: "id-10000".to_owned(), ..shop_request() }).await;
+    assert_eq!(
+        remaining_lines(lines).await,
+        ["TypeError: no country", "    at rate (taxes.js:7)", &failure_line(10_000)]
+    );
+    // The state has no such instance, but an archive has its log.
+    let lines = open_logs(&cluster, LogsRequest { instance: Some(2), ..shop_request() }).await;
+    assert_eq!(remaining_lines(lines).await, ["ERROR of another instance"]);
+}
+
+#[tokio::test]
+async fn search_pages_back_across_nodes_and_names_a_silent_one() {
+    let mut cluster = Cluster::start(3).await;
+    deploy(&cluster.client(), "v1").await;
+    for (at, text) in (1..).zip(["order a", "order b", "other", "order c"]) {
+        cluster.nodes[at as usize % 2].logs.write(at % 2 + 1, at, text);
+    }
+    let request = LogsRequest { search: "ORDER".to_owned(), tail: 2, ..shop_request() };
+    let mut lines = open_logs(&cluster, request.clone()).await;
+    let until = lines.message().await.unwrap().unwrap().earlier;
+    assert_eq!(remaining_lines(lines).await, ["order b", "order c"]);
+    cluster.nodes[2].stop().await;
+    let earlier = remaining_lines(open_logs(&cluster, LogsRequest { until, ..request.clone() }).await).await;
+    assert!(
+        earlier.len() == 2 && earlier[0] == "order a" && earlier[1].contains("logs on node node-3"),
+        "{earlier:?}"
+    );
+
+    for (request, reason) in [
+        (LogsRequest { since: "soon".to_owned(), ..request.clone() }, "is not a time"),
+        (LogsRequest { search: "a\nb".to_owned(), ..request.clone() }, "several lines"),
+        (LogsRequest { context: 101, ..request.clone() }, "limited to 100"),
+        (LogsRequest { follow: true, until: "1h".to_owned(), ..request }, "has no end"),
+    ] {
+        let refusal = cluster.client().send(&request, Api::logs).await.unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[tokio::test]
+async fn followed_search_continues_its_past_without_repeating_it() {
+    let cluster = Cluster::start(2).await;
+    deploy(&cluster.client(), "v1").await;
+    start_instance(&cluster, 0, 1).await;
+    let now = wall_clock();
+    cluster.nodes[0].logs.write(1, now - 2, "ERROR past");
+    report_failure(&cluster, 1, now - 1);
+    let mut lines =
+        open_logs(&cluster, LogsRequest { follow: true, level: "error".to_owned(), ..shop_request() }).await;
+    assert_eq!(next_line(&mut lines).await, "i1 node-1 ERROR past");
+    assert_eq!(next_line(&mut lines).await, format!(" node-2 {}", failure_line(now - 1)));
+    cluster.nodes[0].logs.write(1, now, "fine");
+    cluster.nodes[0].logs.write(1, now, "ERROR new");
+    assert_eq!(next_line(&mut lines).await, "i1 node-1 ERROR new");
+    for _ in 0..2 {
+        let at = wall_clock();
+        report_failure(&cluster, 1, at);
+        assert_eq!(next_line(&mut lines).await, format!(" node-2 {}", failure_line(at)));
+    }
+}
+
+#[tokio::test]
+async fn paths_are_added_up_over_the_nodes() {
+    let cluster = Cluster::start(2).await;
+    deploy(&cluster.client(), "v1").await;
+    report_failure(&cluster, 0, wall_clock() - 7_200_000);
+    (0..2).for_each(|node| report_failure(&cluster, node, wall_clock()));
+    let (client, LogsRequest { project, environment, .. }) = (cluster.client(), shop_request());
+    let request = GetPathsRequest { project, environment, ..GetPathsRequest::default() };
+    for (since, until, failed) in [("", "", 2), ("3h", "", 3), ("3h", "1h", 1)] {
+        let request = GetPathsRequest { since: since.to_owned(), until: until.to_owned(), ..request.clone() };
+        let paths = client.send(&request, Api::get_paths).await.unwrap();
+        let ([worst], slowest) = (&paths.most_failed[..], &paths.most_time[0]) else { panic!("{paths:?}") };
+        assert_eq!(
+            (&*worst.search, worst.release, worst.failed, worst.requests),
+            ("POST /checkout ", Some(1), failed, 5 * failed)
+        );
+        assert_eq!((&*slowest.path, slowest.total_ms, slowest.mean_ms), ("GET /", 3_000 * failed, 1_500));
+    }
+    let refusal =
+        client.send(&GetPathsRequest { release: Some(9), ..request }, Api::get_paths).await.unwrap_err();
+    assert!(refusal.to_string().contains("there is no release r9"), "{refusal}");
+}
+
+#[tokio::test]
+async fn followed_search_for_a_path_adds_new_tracebacks() {
+    let cluster = Cluster::start(1).await;
+    deploy(&cluster.client(), "v1").await;
+    start_instance(&cluster, 0, 1).await;
+    let mut lines = open_logs(
+        &cluster,
+        LogsRequest { follow: true, search: "POST /checkout ".to_owned(), ..shop_request() },
+    )
+    .await;
+    for _ in 0..2 {
+        let at = wall_clock();
+        cluster.nodes[0].logs.write(1, at, "TypeError: no country");
+        report_failure(&cluster, 0, at + 1);
+        assert_eq!(next_line(&mut lines).await, "i1 node-1 TypeError: no country");
+        assert_eq!(next_line(&mut lines).await, format!(" node-1 {}", failure_line(at + 1)));
+    }
+}
+
+#[tokio::test]
+async fn misspelled_process_is_not_an_empty_log() {
+    let cluster = Cluster::start(1).await;
+    deploy(&cluster.client(), "v1").await;
+    start_instance(&cluster, 0, 1).await;
+    let lines = open_logs(&cluster, LogsRequest { process: "wbe".to_owned(), ..shop_request() }).await;
+    assert_eq!(
+        remaining_lines(lines).await,
+        ["temps: there is no process \"wbe\" now; the processes are release, web"]
+    );
 }

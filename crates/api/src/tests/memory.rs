@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,10 +14,13 @@ use parking_lot::Mutex;
 use temps_core::command::Reply;
 use temps_core::history::{NodeSeries, Point, Resolution, Span, sum_by_minute};
 use temps_core::model::{
-    ClusterState, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, Traffic,
+    ClusterState, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId, ReleaseId, Traffic,
 };
 use temps_ledger::{Leadership, Ledger, LedgerError, MemoryLedger, Proposal};
+use temps_logs::requests::PathRow;
+use temps_logs::{Archive, Encoder, Limits, Origin, Page, Query};
 use temps_wire::proto::{CommandInput, CommandOutput, InstanceLogLine, StartCommand};
+use temps_wire::states::LogStream;
 use tokio::sync::watch;
 
 use crate::backends::{
@@ -165,11 +169,17 @@ impl Artifacts for FakeArtifacts {
 /// Fake instance logs whose lines the test supplies.
 pub(super) struct FakeLogs {
     lines: watch::Sender<Vec<InstanceLogLine>>,
+    /// A real archive, which gets every line as one of the first environment and release.
+    pub(super) archive: Archive,
+    encoders: Mutex<BTreeMap<u64, Encoder>>,
+    _dir: tempfile::TempDir,
 }
 
 impl Default for FakeLogs {
     fn default() -> Self {
-        Self { lines: watch::Sender::new(Vec::new()) }
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Archive::open(dir.path().to_owned(), Limits { keep: Millis::MAX, max_bytes: u64::MAX });
+        Self { lines: watch::Sender::new(Vec::new()), archive, encoders: Mutex::default(), _dir: dir }
     }
 }
 
@@ -185,11 +195,33 @@ impl FakeLogs {
             stream: stream.to_owned(),
             text: Bytes::from_static(text.as_bytes()),
         };
+        let mut encoders = self.encoders.lock();
+        let encoder = encoders.entry(instance).or_default();
+        encoder.push(wall_ms, LogStream::from_name(stream).unwrap(), true, text.as_bytes());
+        let origin = Origin {
+            instance: Some(InstanceId(instance)),
+            release: Some(ReleaseId(1)),
+            process: "web".to_owned(),
+        };
+        self.archive.append_output(EnvironmentId(1), &origin, &encoder.take().unwrap()).unwrap();
         self.lines.send_modify(|lines| lines.push(line));
     }
 }
 
+#[async_trait]
 impl LogSource for FakeLogs {
+    async fn search(&self, query: Query) -> io::Result<Page> {
+        self.archive.search(&query, &<[u8]>::to_vec, 0, &|| false)
+    }
+
+    async fn count_paths(
+        &self,
+        environment: EnvironmentId,
+        period: Range<Millis>,
+    ) -> io::Result<Vec<PathRow>> {
+        self.archive.count_paths(environment, period, &<[u8]>::to_vec, &|| false)
+    }
+
     fn lines(
         &self,
         instances: Vec<InstanceId>,

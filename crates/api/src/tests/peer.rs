@@ -10,7 +10,7 @@ use temps_identity::tls::pinned_client_config;
 use temps_wire::peers::Peers;
 use temps_wire::proto::peer_client::PeerClient;
 use temps_wire::proto::{
-    ArtifactChunk, BuildLinesRequest, CommandInput, FetchArtifactRequest, FindImageRequest,
+    ArchiveMessage, ArtifactChunk, BuildLinesRequest, CommandInput, FetchArtifactRequest, FindImageRequest,
     InstanceLogsRequest, NodeHistoryRequest, StartCommand,
 };
 use tokio::net::TcpStream;
@@ -49,6 +49,8 @@ async fn call_all_rpcs(client: &mut PeerClient<Channel>) -> Vec<(&'static str, C
         ("build_lines", status_code(client.build_lines(BuildLinesRequest::default()).await)),
         ("node_history", status_code(client.node_history(NodeHistoryRequest::default()).await)),
         ("find_image", status_code(client.find_image(FindImageRequest::default()).await)),
+        ("search_logs", status_code(client.search_logs(ArchiveMessage::default()).await)),
+        ("count_paths", status_code(client.count_paths(ArchiveMessage::default()).await)),
         ("instance_logs", status_code(client.instance_logs(InstanceLogsRequest::default()).await)),
     ]
 }

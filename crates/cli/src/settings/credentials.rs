@@ -42,9 +42,8 @@ impl Credentials {
                 "{} contains tokens but is readable by other users (mode {mode:04o})",
                 path.display()
             );
-            return Err(
-                Failure::new(Code::Forbidden, message).help(format!("run `chmod 600 {}`", shell_quote(path)))
-            );
+            return Err(Failure::new(Code::Forbidden, message)
+                .help(format!("run `chmod 600 {}`", temps_core::text::shell_word(&path.to_string_lossy()))));
         }
         let mut text = String::new();
         file.read_to_string(&mut text).map_err(read_error)?;
@@ -63,11 +62,4 @@ impl Credentials {
     pub(crate) fn store(&self, path: &Path) -> Result<(), Failure> {
         write_private_file(path, &toml::to_string(self).map_err(Failure::other)?)
     }
-}
-
-/// Quotes a path for the shell, if necessary.
-fn shell_quote(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_shell_safe = text.bytes().all(|b| b.is_ascii_alphanumeric() || b"/._-+".contains(&b));
-    if is_shell_safe { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -8,12 +8,11 @@ use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, vali
 use crate::backups::{self, has_data, images};
 use crate::command::{BackupCommand, ImageReport, Rejection};
 use crate::model::{
-    BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, Millis, OffsiteImages, SavedBackup,
-    SavedImage,
+    BackupDestination, BackupFailure, BackupTarget, DAY, EventKind, MINUTE, Millis, OffsiteImages,
+    SavedBackup, SavedImage,
 };
 use crate::text;
 
-const MINUTE: Millis = 60 * 1_000;
 const MIN_INTERVAL: Millis = 5 * MINUTE;
 const MAX_INTERVAL: Millis = 31 * DAY;
 /// Delay before retrying a failed backup, unless the next backup is due sooner.

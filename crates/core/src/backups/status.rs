@@ -2,14 +2,11 @@
 
 use crate::databases::{self, DatabaseView};
 use crate::model::{
-    BackupDestination, ClusterState, DAY, DatabaseEngine, DatabasePart, EnvironmentId, Millis, ProjectId,
-    VolumeSet,
+    BackupDestination, ClusterState, DAY, DatabaseEngine, DatabasePart, EnvironmentId, HOUR, MINUTE, Millis,
+    ProjectId, VolumeSet,
 };
 use crate::problems::Clocks;
 use crate::{recovery, text, volumes};
-
-const MINUTE: Millis = 60_000;
-const HOUR: Millis = 60 * MINUTE;
 
 /// The data that a backup covers. The cluster's state and its images are tracked separately for each
 /// destination.

@@ -196,7 +196,11 @@ fn row(command: &Command) -> Row<'_> {
         }
         Command::Liveness { .. } => (Stale, IdempotentInTerm, Unguarded),
         Command::Addresses(AddressCommand::Assign { .. }) => (Valid, ByKeyInTerm, Unguarded),
-        Command::Problems(ProblemCommand::TaskFailures { .. }) => (Valid, Idempotent, Unguarded),
+        Command::Problems(
+            ProblemCommand::TaskFailures { .. }
+            | ProblemCommand::BrokenPaths { .. }
+            | ProblemCommand::NearMemoryLimit { .. },
+        ) => (Valid, Idempotent, Unguarded),
         Command::Problems(ProblemCommand::Record { .. }) => (Valid, IdempotentInTerm, Unguarded),
         Command::Backups(command) => backup_row(command),
         Command::Repositories(command) => repository_row(command),

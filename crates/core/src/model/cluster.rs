@@ -1,12 +1,12 @@
 //! The replicated cluster state and its top-level records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::id::{EnvironmentId, Index, Millis, NodeId, ProjectId, ReleaseId, TokenId};
+use super::id::{EnvironmentId, Index, InstanceId, Millis, NodeId, ProjectId, ReleaseId, TokenId};
 use super::records::{MAX_GROUPS, Record, Records};
 use super::redacted::Redacted;
 use super::shared_map::SharedMap;
@@ -350,6 +350,9 @@ pub struct ClusterState {
     /// Each node's failing background tasks, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub task_failures: BTreeMap<NodeId, BTreeMap<String, FailingTask>>,
+    /// The instances that have nearly reached their memory limit. Some may have exited since.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub near_memory_limit: BTreeSet<InstanceId>,
     /// The cluster's generation, which advances with each recovery.
     #[serde(default, skip_serializing_if = "Era::is_first")]
     pub era: Era,

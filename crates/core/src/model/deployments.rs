@@ -1,6 +1,7 @@
 //! Deployments, their artifacts and instances, and the evidence for and against a release.
 
 pub(super) mod artifact;
+pub(super) mod broken_path;
 pub(super) mod cause;
 pub(super) mod commit;
 pub(super) mod deployment;

@@ -88,7 +88,9 @@ id!(
 /// A duration in milliseconds, or a cluster clock timestamp in milliseconds since the Unix epoch.
 pub type Millis = u64;
 
-pub const DAY: Millis = 24 * 60 * 60 * 1_000;
+pub const DAY: Millis = 24 * HOUR;
+pub const HOUR: Millis = 60 * MINUTE;
+pub const MINUTE: Millis = 60_000;
 
 /// An index into the replicated log. Also defines the order of all events and records shown to users.
 pub type Index = u64;

@@ -48,12 +48,13 @@ pub use databases::store::{
     RepositoryStatus, Shortages, StoredKey, WalArchiveStatus,
 };
 pub use deployments::artifact::{Artifact, ArtifactKind, RuntimeKind, Source};
+pub use deployments::broken_path::{BrokenPath, MAX_BROKEN_PATHS};
 pub use deployments::cause::Cause;
 pub use deployments::commit::{Commit, short_hash};
 pub use deployments::deployment::{Deployment, DeploymentGroup, DeploymentKind, Phase, Progress, Step};
 pub use deployments::deployment_traffic::{DeploymentTraffic, REPORT_TIMEOUT, ReportRequest};
 pub use deployments::evidence::{AllowedRates, Evidence, MILLION, Ratio, RatioPair, Score, TrafficSample};
-pub use deployments::excuse::{Excuse, MAX_EXCUSE_TIME};
+pub use deployments::excuse::{DETECTION_TIME, Excuse, MAX_EXCUSE_TIME};
 pub use deployments::finding::{Conclusion, Finding, format_percent};
 pub use deployments::incidents::Incidents;
 pub use deployments::instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
@@ -64,8 +65,8 @@ pub use deployments::timings::{StageDurations, Timings};
 pub use deployments::verdict::{Probation, ProcessFailures, TargetChange, Verdict};
 pub use deployments::worker_errors::{ERROR_LINE_WINDOW, ErrorJump, ErrorLines};
 pub use id::{
-    CertificateId, ChannelId, CopyId, DAY, DeploymentId, EnvironmentId, Index, InstanceId, Millis, NodeId,
-    ProjectId, ReleaseId, SessionId, TokenId, UserId, VolumeId,
+    CertificateId, ChannelId, CopyId, DAY, DeploymentId, EnvironmentId, HOUR, Index, InstanceId, MINUTE,
+    Millis, NodeId, ProjectId, ReleaseId, SessionId, TokenId, UserId, VolumeId,
 };
 pub use monitoring::event::{
     DataEvent, DatabaseEvent, Event, EventGroup, EventId, EventKind, EventProperties, EventSubject,

@@ -3,6 +3,7 @@
 
 use crate::model::{ClusterState, DeploymentId, EventGroup, EventKind, Notification, TargetEvent};
 use crate::rollout::values::changed_names;
+use crate::text;
 
 pub(super) fn describe(state: &ClusterState, event: &TargetEvent, notification: &mut Notification) {
     let Notification { project, environment, title, details, .. } = notification;
@@ -13,6 +14,11 @@ pub(super) fn describe(state: &ClusterState, event: &TargetEvent, notification: 
         details.extend(lines.iter().skip(1).cloned());
     } else if let TargetEvent::WorkerErrors { .. } = event {
         details.push(format!("Next: temps logs --level error -p {project} -e {environment}"));
+    } else if let TargetEvent::PathsBroken { paths, .. } = event {
+        let flags = text::flags(project, environment);
+        details.extend(paths.iter().map(|broken| {
+            format!("Next: temps logs --level error --search '{}' {flags}", text::path_search(&broken.path))
+        }));
     } else if let TargetEvent::TargetChanged { from, to, .. } = event {
         let releases = state.releases.get(from).zip(state.releases.get(to));
         let names = releases.map(|(from, to)| changed_names(from, to)).filter(|names| !names.is_empty());

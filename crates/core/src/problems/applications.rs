@@ -1,5 +1,7 @@
 //! The problems of environments: outages, waits, jobs, and advice about their releases.
 
+use std::collections::BTreeMap;
+
 use super::{Advice, List, Owner, Problem, ProblemKind as Kind, ProblemSeverity, basic_auth, days, values};
 use crate::apply::MAX_CLOCK_SKEW;
 use crate::container_data;
@@ -31,6 +33,26 @@ pub(super) fn add(list: &mut List<'_>) {
             Workload::Preview | Workload::DatabaseImage(_) => {}
         }
         add_advice(list, environment);
+    }
+    add_memory_warnings(list);
+}
+
+fn add_memory_warnings(list: &mut List<'_>) {
+    let state = list.state;
+    let instances = state.near_memory_limit.iter().filter_map(|id| state.instances.get(id));
+    let processes = instances.filter(|i| i.occupies_node()).map(|i| ((i.environment, &i.process), i));
+    for ((id, process), instance) in BTreeMap::from_iter(processes) {
+        let limit = state.release(Some(instance.release)).and_then(|r| r.spec.processes.get(process)?.memory);
+        let Some((environment, limit)) = state.environments.get(&id).zip(limit) else { continue };
+        let note = format!(
+            "{} of {process} has nearly used its {} MiB of memory, and is killed at that limit. Raise `memory` in temps.toml, or look for a leak.",
+            instance.id,
+            limit >> 20
+        );
+        let problem = add_note(list, Kind::NearMemoryLimit, environment, note, "temps metrics");
+        for text in [&mut problem.subject, &mut problem.text] {
+            text.insert_str(0, &format!("{process} of "));
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::command_harm;
 use crate::model::{
-    Cause, ClusterState, DAY, Deployment, Environment, EventGroup, EventKind, Excused, Instance,
+    BrokenPath, Cause, ClusterState, DAY, Deployment, Environment, EventGroup, EventKind, Excused, Instance,
     InstanceGroup, MigrationEvent, Millis, Phase, Reason, Release, Traffic,
 };
 use crate::text::DRAIN_ADVICE;
@@ -16,6 +16,7 @@ const RECENT_INSTANCES: usize = 100;
 #[must_use]
 pub fn caveats(state: &ClusterState, deployment: &Deployment) -> Vec<String> {
     let mut caveats: Vec<_> = deployment.incidents.describe_faults().collect();
+    caveats.extend(deployment.broken_paths.iter().map(path_caveat));
     caveats.extend(release_command_caveat(deployment));
     caveats.extend(limit_caveats(state, deployment));
     if deployment.command_instance.is_some() {
@@ -53,8 +54,7 @@ pub fn warnings(state: &ClusterState, environment: &Environment) -> Vec<String> 
         .deployments_of(environment.id)
         .find(|d| d.phase.is_active() || d.took_effect())
         .filter(|d| d.phase.is_active() || environment.current == Some(d.to));
-    let own =
-        deployment.into_iter().flat_map(|d| worker_warning(state, d).into_iter().chain(migration_warning(d)));
+    let own = deployment.into_iter().flat_map(|d| sign_warnings(state, d).chain(migration_warning(d)));
     own.chain(harm_warning(state, environment)).chain(cut_warning(state, environment)).collect()
 }
 
@@ -103,11 +103,16 @@ fn harm_warning(state: &ClusterState, environment: &Environment) -> Option<Strin
     ))
 }
 
-/// Warns for a day if the deployment's new workers logged many errors.
-fn worker_warning(state: &ClusterState, deployment: &Deployment) -> Option<String> {
+/// Warns for a day if the deployment's new workers logged many errors, or if it has broken paths.
+fn sign_warnings(state: &ClusterState, deployment: &Deployment) -> impl Iterator<Item = String> {
     let is_recent = deployment.ended_at.is_none_or(|at| state.clock < at.saturating_add(DAY));
-    let jump = deployment.error_jump.as_ref().filter(|_| is_recent)?;
-    Some(format!("Since deployment {}, {}. See its logs with --level error.", deployment.id, jump.describe()))
+    let jump = deployment.error_jump.iter().map(|jump| jump.describe());
+    let signs = jump.chain(deployment.broken_paths.iter().map(path_caveat)).filter(move |_| is_recent);
+    signs.map(|sign| format!("Since deployment {}, {sign}. See its logs with --level error.", deployment.id))
+}
+
+fn path_caveat(path: &BrokenPath) -> String {
+    format!("{} (counted when this was noticed)", path.describe())
 }
 
 /// Warns if a release command that ran after the rollout did not succeed.

@@ -1,6 +1,8 @@
 //! Infers the severity of a log line from its text, because output on stderr is not necessarily an error.
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub enum LogLevel {
     /// Any line that is not a warning or an error.
     #[default]
@@ -46,16 +48,6 @@ impl LogLevel {
                 Self::Other
             }
         })
-    }
-
-    /// Detects the level of a line, given the level of the previous line from the same source. Indented stack
-    /// trace lines inherit the level of the error above them.
-    #[must_use]
-    pub fn detect_after(previous: Self, line: &[u8]) -> Self {
-        let is_continuation = line.first().is_some_and(|first| matches!(first, b' ' | b'\t'))
-            || line.starts_with(b"Caused by:")
-            || line.starts_with(b"During handling of");
-        if is_continuation { previous.max(Self::detect(line)) } else { Self::detect(line) }
     }
 
     /// Parses a level keyword from any common log format. `None` for other words.
@@ -197,11 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn stack_trace_inherits_error_level() {
-        let detect_after = |previous, line: &str| LogLevel::detect_after(previous, line.as_bytes());
-        assert_eq!(detect_after(LogLevel::Error, "    at Cart.total (/app/cart.js:88:21)"), LogLevel::Error);
-        assert_eq!(detect_after(LogLevel::Error, "GET / 200"), LogLevel::Other);
-        assert_eq!(detect_after(LogLevel::Other, "  indented"), LogLevel::Other);
+    fn names_round_trip() {
         for level in [LogLevel::Other, LogLevel::Warning, LogLevel::Error] {
             assert_eq!(LogLevel::from_name(level.as_str()), Some(level));
         }

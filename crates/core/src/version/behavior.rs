@@ -313,5 +313,7 @@ questions! {
         /// The failure of a linked database is recorded as an [excuse](crate::model::Excuse), which extends the watch
         /// period. In older formats, it erases the evidence against a release.
         postpones_verdicts,
+        /// The state records the paths that a deployment has broken, and the instances near their memory limit.
+        records_early_warnings,
     }
 }

@@ -4,7 +4,7 @@
 
 use crate::command::{
     Access, Action, BackupCommand, Command, DatabaseRequest, DatabaseStep, Lifecycle, Observation,
-    VolumeCommand,
+    ProblemCommand, VolumeCommand,
 };
 use crate::databases::IN_CLUSTER;
 use crate::model::{ClusterState, Source, Spec};
@@ -28,6 +28,7 @@ pub(super) fn is_required(state: &ClusterState, command: &Command) -> bool {
         | Command::CreateEnvironment { .. }
         | Command::ChangeChannel(_)
         | Command::DownloadBackup
+        | Command::Problems(ProblemCommand::BrokenPaths { .. } | ProblemCommand::NearMemoryLimit { .. })
         | Command::Access(Access::ChangePassword { .. })
         | Command::Volumes(VolumeCommand::Adopt { environment: Some(_), .. }) => true,
         Command::Deploy { source, spec, .. } => {

@@ -13,6 +13,7 @@ use self::pending::PendingRequest;
 use super::connections::ActiveRequest;
 use super::headers::{ANSWERED_BY, FAILED_HEADER, FAILED_ONCE};
 use super::monitoring::log_entry::LogRecord;
+use super::monitoring::request_tally::Target;
 use super::requests::request_id::RequestContext;
 use super::requests::requested_host::{Refusal, RequestedHost};
 use super::responses::body::ResponseBody;
@@ -69,24 +70,39 @@ impl UpstreamResponse {
 
     /// Records the responding node and instance in the access log.
     pub(crate) fn log_to(&self, worker: &Worker, record: &LogRecord) {
-        let headers = self.response.headers();
         record.update(|entry| {
             entry.node = self.node.or_else(|| worker.node());
-            if let Some(instance) = self.instance(worker) {
+            if let Some(instance) = self.instance(worker).filter(|_| self.failure_reason().is_none()) {
                 entry.release = Some(instance.release);
                 entry.instance = Some(instance.instance);
             }
             entry.retries += self.parse_answered_by().and_then(|[.., n]| u32::try_from(n).ok()).unwrap_or(0);
-            if let Some(fault) = peer_fault(headers) {
-                let cause = match fault {
-                    Fault::Interrupted => "the instance was stopped before responding",
-                    Fault::Overloaded => "the instance was too busy",
-                    Fault::Unanswered => "the instance did not respond in time",
-                    _ => "the instance failed before responding",
-                };
-                entry.error = Some(cause.into());
+            if let Some(reason) = self.failure_reason() {
+                entry.error = Some(reason.into());
             }
         });
+    }
+
+    /// Returns the release and the instance that responded. Only with `asks_peer` does it read a peer's report.
+    pub(crate) fn target(&self, asks_peer: bool) -> Target {
+        let reported = asks_peer.then(|| self.parse_answered_by()).flatten();
+        Target {
+            release: self.release.or(reported.map(|[release, ..]| ReleaseId(release))),
+            instance: match &self.lease {
+                Some(lease) => Some(lease.pool.instance.id),
+                None => reported.map(|[_, instance, _]| InstanceId(instance)),
+            },
+        }
+    }
+
+    /// Says why a peer edge has responded in place of the application, if it has.
+    pub(crate) fn failure_reason(&self) -> Option<&'static str> {
+        Some(match peer_fault(self.response.headers()).filter(|_| self.lease.is_none())? {
+            Fault::Interrupted => "the instance was stopped before responding",
+            Fault::Overloaded => "the instance was too busy",
+            Fault::Unanswered => "the instance did not respond in time",
+            _ => "the instance failed before responding",
+        })
     }
 }
 
@@ -168,10 +184,7 @@ impl Attempts {
             }
             PeerReply::Attempted(SendResult::Response(response, connection)) => {
                 let node = Some(forward.link.peer.node);
-                let release = match forward.selector {
-                    Selector::Release(release) => Some(release),
-                    Selector::Any => None,
-                };
+                let release = forward.selector.release();
                 let remainder = Remainder::of(&response);
                 let outcome = match classify(Ending::of_head(&response)) {
                     // Prefer the fault that the peer edge reports over the status code. The peer may have
@@ -242,7 +255,7 @@ impl Attempts {
                 reply => (reply, Fault::Shed),
             },
         };
-        pending.fail(fault);
+        pending.fail(fault, &reply, host.display_name());
         context.reply(&reply, host.display_name(), active_request)
     }
 

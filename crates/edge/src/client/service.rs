@@ -20,6 +20,7 @@ use super::attempts::{Attempts, UpstreamResponse};
 use super::connections::half_close::WatchedBody;
 use super::connections::{ActiveRequest, Client, tls};
 use super::headers::{is_grpc, sanitize_request};
+use super::monitoring::request_tally::Target;
 use super::requests::admission;
 use super::requests::request_id::RequestContext;
 use super::requests::requested_host::RequestedHost;
@@ -202,7 +203,7 @@ async fn respond(
     let mut attempts = Attempts::default();
     let hedge = Hedge { worker, requester, route: (hostname, path) };
     let upload = call.upload.clone();
-    let mut pending = PendingRequest::new(&worker.ticks, &call, path, upload.as_deref());
+    let mut pending = PendingRequest::new(&call, &parts.uri, &context.id, upload.as_deref());
     let local_response = loop {
         let upstream = match worker.choose(hostname, path, (&call, requester), &mut attempts.tried_targets) {
             RouteDecision::Denied(denial) => {
@@ -250,16 +251,19 @@ async fn respond(
             }
             RouteDecision::Local(counters, lease) if lease.is_unsupported_upgrade(&call) => {
                 pending.accept(&counters);
-                pending.fail(Fault::Application);
+                pending.fail(Fault::Application, &LocalReply::UpgradeUnsupported, host.display_name());
                 break context.reply(&LocalReply::UpgradeUnsupported, host.display_name(), active_request);
             }
             RouteDecision::Local(counters, lease) => {
                 pending.accept(&counters);
+                let instance = &lease.pool.instance;
+                pending.target = Target { release: Some(instance.release), instance: Some(instance.id) };
                 attempts.counters = Some(counters);
                 hedge.try_instance(&mut attempts, lease, &call).await
             }
             RouteDecision::Remote(counters, forward) => {
                 pending.accept(&counters);
+                pending.target = Target { release: forward.selector.release(), instance: None };
                 attempts.counters = Some(counters);
                 Box::pin(hedge.try_peer(&mut attempts, forward, &call)).await
             }
@@ -276,7 +280,7 @@ async fn respond(
             }
             continue;
         };
-        let counters = pending.respond(upstream.outcome, upstream.remainder);
+        let counters = pending.respond(&upstream);
         // An application that succeeds without reading such a body has taken it for an empty one.
         if lacks_length
             && upstream.response.status() < StatusCode::BAD_REQUEST
@@ -328,9 +332,6 @@ async fn respond(
                 return response;
             }
             Err(active_request) => {
-                if let Some(counters) = &attempts.counters {
-                    counters.record_fault(Fault::Reset);
-                }
                 context.reply(&LocalReply::BadUpgrade, host.display_name(), active_request)
             }
         };

@@ -109,6 +109,13 @@ impl EdgeConfig {
         data_dir.join("hook.sock")
     }
 
+    /// Returns the path of the socket at which the server accepts the edge's reports about requests. It is as long as
+    /// [`Self::socket_path`].
+    #[must_use]
+    pub fn requests_socket_path(data_dir: &std::path::Path) -> PathBuf {
+        data_dir.join("logs.sock")
+    }
+
     /// Returns the directory that is mounted into the placeholder containers of internal host names, so that
     /// they can reach the edge.
     #[must_use]

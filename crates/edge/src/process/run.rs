@@ -27,7 +27,7 @@ use crate::client::connections::connection_limit::ConnectionLimiter;
 use crate::client::connections::listeners::{Sockets, bind, bind_https};
 use crate::client::connections::tls;
 use crate::client::connections::{self, TICK};
-use crate::client::monitoring::access_log;
+use crate::client::monitoring::{access_log, request_reporter};
 use crate::client::spool::SpoolSpace;
 use crate::counters::ShardedCounter;
 use crate::names::relay;
@@ -82,6 +82,10 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
     let worker_count = sockets.len();
     let wakeup = Arc::new(Notify::new());
     let uptime = Uptime::start();
+    let worker_error = |error: io::Error| EdgeError::Worker(error.to_string());
+    let (requests, _reporter_guard) =
+        request_reporter::start(EdgeConfig::requests_socket_path(&data_dir), worker_count)
+            .map_err(worker_error)?;
     let shared = Arc::new(SharedState {
         uptime,
         wakeup: Arc::clone(&wakeup),
@@ -93,6 +97,7 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
         trusted_proxies,
         proxy_protocol_networks,
         log,
+        requests,
         spool_space: SpoolSpace::new(&data_dir),
         guess_limiter: Arc::default(),
         webhook_limiter: Arc::default(),
@@ -101,7 +106,6 @@ pub fn run(config: EdgeConfig) -> Result<(), EdgeError> {
     let mut compiler = Compiler::new(worker_count, uptime, wakeup)
         .with_archives(Archives::new(EdgeConfig::artifacts_dir(&data_dir)));
     let initial_update = table.as_ref().map(|table| compiler.compile(table));
-    let worker_error = |error: io::Error| EdgeError::Worker(error.to_string());
     let mut keyring_builder = KeyringBuilder::new().map_err(|error| worker_error(io::Error::other(error)))?;
     let keyring = watch::Sender::new(Arc::new(keyring_builder.build(&store::load_certificates(&data_dir))));
     let https_address = sockets.first().and_then(|set| set.https.first()?.local_addr().ok());

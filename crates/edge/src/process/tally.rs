@@ -149,10 +149,15 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::{EnvironmentId, Instant, ReleaseId, SWEEP_INTERVAL, TrafficTally, TrafficTotals};
+    use crate::client::monitoring::request_tally::RequestTally;
     use crate::counters::CounterHandle;
     use crate::outcome::Fault;
 
     const SHOP: EnvironmentId = EnvironmentId(1);
+
+    fn shop_counters(tally: &mut TrafficTally, worker: usize) -> CounterHandle {
+        CounterHandle::new(SHOP, tally.meter(SHOP), RequestTally::new(worker + 1).into(), worker)
+    }
 
     fn shed_count(tally: &mut TrafficTally) -> u64 {
         tally.collect().0.get(&SHOP).map_or(0, |total| total.traffic.shed)
@@ -163,7 +168,7 @@ mod tests {
         let (mut tally, completed_requests) = (TrafficTally::new(3), &AtomicU64::new(0));
         std::thread::scope(|scope| {
             for worker in 0..3 {
-                let counters = CounterHandle::new(SHOP, tally.meter(SHOP), worker);
+                let counters = shop_counters(&mut tally, worker);
                 scope.spawn(move || {
                     for _ in 0..200_000 {
                         counters.record_failure(Fault::Shed);
@@ -182,18 +187,18 @@ mod tests {
     fn adds_predecessor_totals_once() {
         let (mut predecessor, mut successor) = (TrafficTally::new(1), TrafficTally::new(1));
         for requests in 1..=2 {
-            CounterHandle::new(SHOP, predecessor.meter(SHOP), 0).record_failure(Fault::Shed);
+            shop_counters(&mut predecessor, 0).record_failure(Fault::Shed);
             successor.inherit_totals(&predecessor.collect().0);
             assert_eq!(shed_count(&mut successor), requests);
         }
-        CounterHandle::new(SHOP, successor.meter(SHOP), 0).record_failure(Fault::Shed);
+        shop_counters(&mut successor, 0).record_failure(Fault::Shed);
         assert_eq!(shed_count(&mut successor), 3);
     }
 
     #[test]
     fn reports_queued_requests_until_they_leave() {
         let mut tally = TrafficTally::new(1);
-        let counters = CounterHandle::new(SHOP, tally.meter(SHOP), 0);
+        let counters = shop_counters(&mut tally, 0);
         counters.begin_waiting();
         assert_eq!([tally.collect().1[&SHOP], tally.collect().1[&SHOP]], [1, 1]);
         counters.end_waiting();
@@ -203,7 +208,7 @@ mod tests {
     #[test]
     fn forgets_an_environment_after_a_whole_day_without_routes() {
         let (mut predecessor, mut tally) = (TrafficTally::new(1), TrafficTally::new(1));
-        CounterHandle::new(SHOP, predecessor.meter(SHOP), 0).record_failure(Fault::Shed);
+        shop_counters(&mut predecessor, 0).record_failure(Fault::Shed);
         tally.inherit_totals(&predecessor.collect().0);
         let start = Instant::now();
         for (day, has_routes, count) in

@@ -27,6 +27,15 @@ pub(crate) enum Selector {
     Any,
 }
 
+impl Selector {
+    pub(crate) fn release(self) -> Option<ReleaseId> {
+        match self {
+            Self::Release(release) => Some(release),
+            Self::Any => None,
+        }
+    }
+}
+
 /// Targets that a request must avoid, because it has already failed on them or may not access them.
 #[derive(Debug, Default)]
 pub(crate) struct Exclusions {

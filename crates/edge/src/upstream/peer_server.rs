@@ -19,6 +19,7 @@ use hyper_util::rt::TokioIo;
 use temps_core::model::{EnvironmentId, NodeId, ReleaseId};
 use temps_identity::tls::HTTP2;
 use temps_identity::{CertSubject, cert_subject};
+use temps_logs::requests::SLOW_REQUEST;
 use tokio::net::TcpStream;
 use tracing::{debug, warn};
 
@@ -36,7 +37,7 @@ use crate::client::responses::local_reply::{
     LocalReply, final_failure_response, retry_elsewhere_response, retryable_failure_response, to_response,
 };
 use crate::names::relay;
-use crate::outcome::{Ending, Fault};
+use crate::outcome::{Ending, Fault, Outcome};
 use crate::routing::access::{ForwardedAccess, PASSED_RULES, Requester};
 use crate::routing::affinity;
 use crate::routing::pick::{Exclusions, Selector};
@@ -182,8 +183,10 @@ async fn handle_request(
         exclusions.instances.push(lease.pool.instance.uid);
         match instance::send(&lease, &call, &worker.shared.retries).await {
             SendResult::Response(response, connection) => {
-                let (_, remainder) = lease.record_response(&call, &response);
-                let report = is_logged.then(|| answered_by_value(&lease, &call));
+                let (outcome, remainder) = lease.record_response(&call, &response);
+                // The other edge measures a slightly longer wait.
+                let may_be_logged = outcome != Outcome::Answered || lease.waited(&call) >= SLOW_REQUEST / 2;
+                let report = (is_logged || may_be_logged).then(|| answered_by_value(&lease, &call));
                 let delivery = Delivery {
                     response,
                     remainder,
@@ -193,7 +196,7 @@ async fn handle_request(
                     record: None,
                     active_request,
                 };
-                let mut client_response =
+                let client_response =
                     deliver_response(&worker, call, delivery).unwrap_or_else(|active_request| {
                         final_failure_response(
                             &LocalReply::BadUpgrade,
@@ -203,27 +206,22 @@ async fn handle_request(
                             active_request,
                         )
                     });
-                if let Some(Ok(report)) = report.map(HeaderValue::try_from) {
-                    client_response.headers_mut().insert(ANSWERED_BY, report);
-                }
-                break client_response;
+                break with_report(client_response, report);
             }
             SendResult::OverLimit(fault) => {
                 let reply = LocalReply::for_failure(fault, String::new());
                 let response = final_failure_response(&reply, fault, &host_name, id.as_ref(), active_request);
+                let response = with_report(response, Some(answered_by_value(&lease, &call)));
                 break discard(version, call.upload, response);
             }
             SendResult::Unsent(_) => _ = lease.record(&call, Ending::ConnectionRefused),
             SendResult::NoResponse(reason) => {
                 let fault = lease.record_no_response(&call);
                 if !call.can_replay() || Box::pin(lease.may_crash_last_instance(fault)).await {
-                    break final_failure_response(
-                        &LocalReply::NoResponse(reason),
-                        fault,
-                        &host_name,
-                        id.as_ref(),
-                        active_request,
-                    );
+                    let reply = LocalReply::NoResponse(reason);
+                    let response =
+                        final_failure_response(&reply, fault, &host_name, id.as_ref(), active_request);
+                    break with_report(response, Some(answered_by_value(&lease, &call)));
                 }
                 call.mark_replayed();
                 exclusions.releases.extend(lease.stopping_release());
@@ -242,7 +240,14 @@ async fn handle_request(
     Ok(response)
 }
 
-/// Formats the release, instance and retry count for the forwarding edge's access log.
+fn with_report<B>(mut response: Response<B>, report: Option<String>) -> Response<B> {
+    if let Some(Ok(report)) = report.map(HeaderValue::try_from) {
+        response.headers_mut().insert(ANSWERED_BY, report);
+    }
+    response
+}
+
+/// Formats the release, instance and retry count for the forwarding edge's logs.
 fn answered_by_value(lease: &Lease, call: &Call) -> String {
     let instance = &lease.pool.instance;
     format!("{} {} {}", instance.release.0, instance.id.0, call.retries())

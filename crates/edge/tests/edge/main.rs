@@ -78,6 +78,8 @@ mod request_bodies;
 #[cfg(test)]
 mod request_ids;
 #[cfg(test)]
+mod request_reports;
+#[cfg(test)]
 mod responses;
 #[cfg(test)]
 mod retries;

@@ -5,6 +5,7 @@ pub(crate) mod containers;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,16 +13,18 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
-use temps_agent::InstanceLogs;
 use temps_agent::logs::Until;
 use temps_agent::store::{ByteStream, Fetch, Store};
+use temps_agent::{InstanceLogs, LogArchive};
 use temps_api::backends::{
     Artifacts, LogSource, Membership, MetricsHistory, StoredArtifact, UsageByInstance,
 };
 use temps_core::history::{NodeSeries, Point, Span};
-use temps_core::model::{Artifact, EnvironmentId, InstanceId, NodeId, Traffic};
+use temps_core::model::{Artifact, EnvironmentId, InstanceId, Millis, NodeId, Traffic};
 use temps_history::History;
 use temps_ledger::Ledger;
+use temps_logs::requests::PathRow;
+use temps_logs::{Page, Query};
 use temps_raft::{MemberError, RaftLedger};
 use temps_wire::peers::Peers;
 use temps_wire::proto::{FetchArtifactRequest, InstanceLogLine};
@@ -122,9 +125,22 @@ impl Artifacts for ArtifactAdapter {
 }
 
 /// Exposes the logs of this node's instances to the API.
-pub(super) struct LogAdapter(pub(super) InstanceLogs);
+pub(super) struct LogAdapter(pub(super) InstanceLogs, pub(super) LogArchive);
 
+#[async_trait]
 impl LogSource for LogAdapter {
+    async fn search(&self, query: Query) -> io::Result<Page> {
+        self.1.search(query).await
+    }
+
+    async fn count_paths(
+        &self,
+        environment: EnvironmentId,
+        period: Range<Millis>,
+    ) -> io::Result<Vec<PathRow>> {
+        self.1.count_paths(environment, period).await
+    }
+
     fn lines(
         &self,
         instances: Vec<InstanceId>,

@@ -8,7 +8,8 @@ use temps_agent::{Agent, AgentOptions};
 use temps_api::ApiContext;
 use temps_control::{
     AddressMover, BackupEncoder, BackupSaver, CertificateManager, DailyBackups, Duty, JobTimer,
-    LivenessMonitor, Notifier, ProblemReporter, QuorumAlarm, RepositoryWatcher, Scheduler, VolumeTimer,
+    LivenessMonitor, Notifier, PathSource, PathWatcher, ProblemReporter, QuorumAlarm, RepositoryWatcher,
+    Scheduler, VolumeTimer,
 };
 use temps_core::model::{ClusterState, NodeId};
 use temps_core::routing::table::EdgeReport;
@@ -19,6 +20,7 @@ use temps_identity::resolver::SniCertificates;
 use temps_identity::seal::Seal;
 use temps_identity::{ClusterCa, NodeIdentity};
 use temps_ledger::{Ledger, wall_clock};
+use temps_logs::{Archive, Limits};
 use temps_offsite::{ImageSaver, ImageSources, PackageSaver};
 use temps_raft::{GrpcTransport, OpenOptions, RaftLedger, SnapshotSettings, StoreKey};
 use temps_volumes::VolumeNode;
@@ -120,6 +122,7 @@ impl Node {
             peers: Arc::new(PeerFetcher::new(Arc::clone(&ledger), self.peers.clone(), Arc::clone(&store))),
         };
         let agent = Agent::new(AgentOptions {
+            archive: Arc::new(open_archive(&self.config)?),
             ledger: Arc::clone(&ledger),
             data_dir: self.config.data_dir.clone(),
             runtime: components.runtime,
@@ -144,7 +147,7 @@ impl Node {
             peers: self.peers.clone(),
             membership: Arc::new(MembershipAdapter(self.ledger.clone())),
             artifacts: Arc::new(ArtifactAdapter(store)),
-            logs: Arc::new(LogAdapter(agent.logs())),
+            logs: Arc::new(LogAdapter(agent.logs(), agent.archive())),
             commands: Arc::new(CommandAdapter { commands: agent.commands(), ledger: Arc::clone(&ledger) }),
             repositories: Arc::new(repositories.clone()),
             push_tokens: Arc::default(),
@@ -167,6 +170,7 @@ impl Node {
         let commands = Arc::clone(&context.commands);
         let fetcher = Arc::new(GitFetcher::new(repositories.clone(), context.clone()));
         let api = temps_api::routes(context.clone());
+        let paths = path_source(context.clone());
         let volume_node = Arc::new(VolumeNode {
             ledger: Arc::clone(&ledger),
             peers: self.peers.clone(),
@@ -233,11 +237,15 @@ impl Node {
                 shutdown,
             )
         });
+        let (archive, socket) =
+            (agent.archive(), temps_edge::EdgeConfig::requests_socket_path(&self.config.data_dir));
+        tasks.spawn(|shutdown| archive.run(socket, shutdown));
         tasks.spawn(|shutdown| agent.run(shutdown));
         tasks.spawn(|shutdown| repositories.run(shutdown));
         if !recovery::is_trial(&self.config.data_dir) {
             tasks.spawn(|shutdown| temps_volumes::run(volume_node, shutdown));
             tasks.spawn_endless(super::old_pools::reset_sessions(Arc::clone(&ledger), commands));
+            tasks.spawn(|shutdown| PathWatcher::new(Arc::clone(&ledger), paths).run(shutdown));
             let databases = DatabaseServer::new(ledger);
             tasks.spawn_endless(databases.run(self.config.data_dir.clone()));
             self.spawn_controllers(&mut tasks, seal, reports, fetcher, image_sources)?;
@@ -290,6 +298,18 @@ impl Node {
         tasks.spawn(|shutdown| BackupSaver::new(ledger(), encoder, short_id).run(shutdown));
         Ok(())
     }
+}
+
+fn open_archive(config: &Config) -> Result<Archive> {
+    let max_bytes = temps_agent::store::disk_size(&config.data_dir)? / 100 * config.log_disk_percent;
+    Ok(Archive::open(Archive::dir_in(&config.data_dir), Limits { keep: config.log_keep, max_bytes }))
+}
+
+fn path_source(context: ApiContext) -> PathSource {
+    Box::new(move |environment, period| {
+        let context = context.clone();
+        Box::pin(async move { temps_api::count_paths(&context, environment, period).await.0 })
+    })
 }
 
 fn encode_backup(ca: &ClusterCa, state: &ClusterState) -> Result<Vec<u8>, String> {

@@ -43,6 +43,7 @@ impl LogExcerpt {
             match LogStream::from_name(&line.stream) {
                 Some(LogStream::Check) => check.push(to_printable(&line.text, usize::MAX)),
                 Some(LogStream::Notice) => notice = Some(without_prefix(&printable(line), "temps: ")),
+                Some(LogStream::Request) => {}
                 Some(LogStream::Out | LogStream::Err) | None => output.push(line),
             }
         }

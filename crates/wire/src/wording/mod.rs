@@ -9,6 +9,7 @@ pub mod failure;
 pub mod failure_log;
 pub mod harms;
 pub mod jobs;
+pub mod logs;
 pub mod machine;
 pub mod receipt;
 pub mod releases;

@@ -1,18 +1,20 @@
-//! Samples the resource usage of instances and the machine every ten seconds.
+//! Samples the resource usage of instances and the machine every ten seconds, and reports the instances that are
+//! near their memory limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use temps_core::history::{Resolution, Usage};
-use temps_core::model::{EnvironmentId, InstanceId};
-use temps_ledger::Ledger;
+use temps_core::model::{EnvironmentId, Instance, InstanceId};
+use temps_ledger::{Ledger, Proposal};
 
-use super::machine_usage;
+use super::{machine_usage, memory_limits};
 use crate::runtime::Runtime;
 
 /// Key under which the whole machine's usage is recorded.
 const MACHINE_KEY: (EnvironmentId, InstanceId) = (EnvironmentId(0), InstanceId(0));
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Samples resource usage forever. Calls `record` with the usage since the previous sample (`None` the first
 /// time) and the Unix time in seconds.
@@ -45,6 +47,12 @@ pub async fn run_sampler(
             let usage_delta =
                 previous_usage.get(&(*environment, *instance)).map(|previous| usage.since(*previous));
             record(*environment, *instance, usage_delta, now - now % interval_secs);
+        }
+        let used_kib = |i: &Instance| current_usage.get(&(i.environment, i.id)).map(|usage| usage.memory_kib);
+        if let Some(command) = memory_limits::next_report(&state, node, used_kib) {
+            let proposal = Proposal { key: None, actor: format!("node {node}"), command };
+            // The next sample tries again.
+            let _ = tokio::time::timeout(REPORT_TIMEOUT, ledger.propose(proposal)).await;
         }
         previous_usage = current_usage;
     }

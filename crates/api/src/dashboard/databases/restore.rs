@@ -1,7 +1,6 @@
 //! The form that restores the backups of a database into a new one.
 
 use jiff::civil::DateTime;
-use jiff::tz::TimeZoneDatabase;
 use temps_wire::proto::{CreateDatabaseRequest, RemovedDatabase};
 
 use super::create::name_field;
@@ -36,10 +35,7 @@ impl RestoreDatabase {
     /// Returns the chosen time in Unix milliseconds. A local time that occurs twice, or never, is refused.
     fn time_ms(&self) -> Result<Option<u64>, Refusal> {
         let Some(time) = self.time else { return Ok(None) };
-        // Browsers report old names such as Asia/Calcutta, which the system's database may lack.
-        let zone =
-            jiff::tz::db().get(&self.time_zone).or_else(|_| TimeZoneDatabase::bundled().get(&self.time_zone));
-        let zone = zone.map_err(|_| {
+        let zone = temps_schedule::find_zone(jiff::tz::db(), &self.time_zone).ok_or_else(|| {
             Refusal::of_field("time_zone", "Temps does not know this zone. Enter the time in UTC.")
         })?;
         let time = zone.to_ambiguous_timestamp(time);

@@ -164,7 +164,7 @@ async fn open_log(
         node: name.clone(),
         stream: line.stream,
         text: line.text,
-        level: String::new(),
+        ..LogLine::default()
     };
     if node == context.ledger.node() {
         let lines = context.build_logs.lines(id, follow, tail).ok_or(OpenError::NoLog)?;

@@ -6,7 +6,7 @@ use temps_wire::client::Api;
 use temps_wire::proto::LogsRequest;
 
 use super::super::cluster::{Cluster, deploy, deploy_build};
-use super::super::logs::start_instance;
+use super::super::logs::{report_failure, start_instance};
 use super::Browser;
 
 const LOGS_PATH: &str = "/projects/shop/production/logs";
@@ -33,7 +33,7 @@ async fn noisy_instance_does_not_hide_quiet_one() {
         (1, 100),
         "the page should show as many lines as `temps logs`"
     );
-    assert!(page.contains("0 warnings</a> in the last 100 lines per instance"), "{page}");
+    assert!(page.contains("0 warning lines</a> in the last 100 lines per instance"), "{page}");
     assert!(page.contains("Shown: 100 from i1 on node-1, 1 from i2 on node-2"), "{page}");
     let page = browser.get(&format!("{LOGS_PATH}?process=&lines=7")).await.text;
     assert_eq!((count_lines(&page, "quiet"), count_lines(&page, "chatty")), (1, 7));
@@ -54,7 +54,7 @@ async fn detects_and_filters_log_levels() {
     }
     let browser = Browser::sign_in(&cluster).await;
     let page = browser.get(LOGS_PATH).await.text;
-    assert!(page.contains("2 errors</a>") && page.contains("1 warning</a>"), "{page}");
+    assert!(page.contains("2 error lines</a>") && page.contains("1 warning line</a>"), "{page}");
     assert!(page.contains("<li class=\"err\">") && page.contains("<li class=\"warn\">"), "{page}");
     let page = browser.get(&format!("{LOGS_PATH}?level=error&q=COUPON")).await.text;
     assert_eq!(
@@ -147,4 +147,42 @@ async fn truncated_build_log_shows_notice_and_cli_command() {
         "{}",
         &page[..3_000]
     );
+}
+
+/// Returns the target of the last link before `text`.
+fn link_to(page: &str, text: &str) -> String {
+    let (_, link) = page.split_once(text).unwrap().0.rsplit_once("<a href=\"").unwrap();
+    link.split('"').next().unwrap().replace("&#38;", "&")
+}
+
+#[tokio::test]
+async fn failed_path_links_to_its_traceback_and_to_earlier_matches() {
+    let cluster = Cluster::start(1).await;
+    deploy(&cluster.client(), "v1").await;
+    let yesterday = temps_ledger::wall_clock() - temps_core::model::DAY;
+    for (at, text) in [(yesterday, "TypeError: first"), (yesterday + 9_000, "TypeError: second")] {
+        cluster.nodes[0].logs.write(1, at, text);
+        report_failure(&cluster, 0, at + 10);
+    }
+    let browser = Browser::sign_in(&cluster).await;
+    let page = browser.get("/projects/shop/production/requests").await.text;
+    let page = browser.get(&format!("{}&lines=1", link_to(&page, "<code>POST /checkout"))).await.text;
+    assert_eq!(
+        (count_lines(&page, "TypeError: first"), count_lines(&page, "TypeError: second")),
+        (0, 1),
+        "{page}"
+    );
+    let page = browser.get(&format!("{LOGS_PATH}{}", link_to(&page, "Show earlier ones"))).await.text;
+    assert_eq!(
+        (count_lines(&page, "TypeError: first"), count_lines(&page, "TypeError: second")),
+        (1, 0),
+        "{page}"
+    );
+    for tab in ["logs", "requests"] {
+        let page = browser
+            .get(&format!("/projects/shop/production/{tab}?since=soon&time_zone=Asia/Tokyo"))
+            .await
+            .text;
+        assert!(page.contains("is not a time") && page.contains("value=\"soon\""), "{page}");
+    }
 }

@@ -117,6 +117,17 @@ impl World {
             }
             Kind::UnusableLogin => self.deploy_with_login("anna:password\n"),
             Kind::DeploymentCaveat => self.deploy_failing_worker(),
+            Kind::NearMemoryLimit => {
+                self.deploy("production", |spec| {
+                    spec.processes.values_mut().for_each(|process| process.memory = Some(64 << 20));
+                });
+                let Instance { id, node, .. } =
+                    *self.state.instances_in(SHOP).find(|i| i.is_serving()).unwrap();
+                self.write(Command::Problems(ProblemCommand::NearMemoryLimit {
+                    node,
+                    instances: [id].into(),
+                }));
+            }
             Kind::OldImage => {
                 self.age = 90 * DAY + MINUTE;
                 self.deploy("production", |_| {});

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use jiff::Timestamp;
+
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use temps_core::model::DatabaseEngine;
@@ -284,12 +284,12 @@ pub(super) fn parse_time(text: &str, zone: &TimeZone) -> Result<u64, Failure> {
         Failure::usage(format!("{text:?} {reason}"))
             .help("use a time such as '2026-12-17 14:05', '2026-12-17 14:05:30+01:00' or '10m ago'")
     };
-    let text = text.trim().replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
+    let text = text.trim();
     if let Some(age) = text.strip_suffix(" ago").and_then(|age| parse_duration(age).ok()) {
         return Ok(now_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
     }
-    let time = match (text.parse::<Timestamp>(), text.parse::<DateTime>()) {
-        (Ok(time), _) => time,
+    let time = match (temps_schedule::period::parse_with_offset(text), text.parse::<DateTime>()) {
+        (Some(time), _) => time,
         (_, Ok(local)) if text.contains(':') && !text.contains('[') => zone
             .to_ambiguous_timestamp(local)
             .unambiguous()

@@ -3,10 +3,15 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use jiff::tz::TimeZone;
 use serde_json::json;
+use temps_deploy::versions;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ExplainInstanceRequest, LogLine, LogsRequest};
+use temps_wire::states::LogStream;
+use temps_wire::wording::logs::{DEFAULT_TAIL, NO_MATCH, command};
 
+use super::period::Period;
 use crate::commands::deployments::why::parse_instance_id;
 use crate::commands::projects::previews;
 use crate::commands::{Console, parse_deployment_number};
@@ -22,11 +27,12 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Logs of exited instances are kept on their nodes for 7 days, up to 100 MiB per environment.\n\
-                  The --level and --search filters apply to the last \
-                  10,000 lines of each node. With --follow, they apply to the lines selected by --tail and to all new lines.\n\n\
+    after_help = "With --search, --level, --since or --until, this searches everything that the nodes keep, by default for \
+                  7 days, and shows the newest matches with their tracebacks. A time is written like 2h, 14:00, \
+                  'yesterday 14:00', tuesday or '2027-01-05 14:00', in your time zone.\n\n\
                   Examples:\n  temps logs -f -p my-app --process web\n  temps logs --deployment 42\n  \
-                  temps logs --instance i7 --tail 1000\n  temps logs -p my-app --level error --search coupon"
+                  temps logs --instance i7 --tail 1000\n  temps logs --level error --since 'yesterday 14:00' --until 15:00\n  \
+                  temps logs --level error --search 'POST /checkout ' --around 5"
 )]
 pub struct LogsArgs {
     /// Keep printing new lines
@@ -35,8 +41,8 @@ pub struct LogsArgs {
     /// Only show logs of this process
     #[arg(long, value_name = "NAME")]
     process: Option<String>,
-    /// Number of recent lines to show per instance
-    #[arg(long, value_name = "N", default_value_t = 100)]
+    /// Number of recent lines to show per instance, or of matches in a search
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_TAIL)]
     tail: u32,
     /// Only show logs of this deployment's instances, including exited ones
     #[arg(long, value_name = "NUMBER", value_parser = parse_deployment_number, conflicts_with = "instance")]
@@ -48,13 +54,23 @@ pub struct LogsArgs {
     #[arg(long, value_name = "LEVEL", value_parser = ["warning", "error"])]
     level: Option<String>,
     /// Only show lines containing this text (case-insensitive)
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     search: Option<String>,
+    /// Only show lines from this time on
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Only show lines before this time
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    until: Option<String>,
+    /// Also show this many lines before and after each match
+    #[arg(short = 'C', long, value_name = "N", default_value_t = 0, conflicts_with = "follow")]
+    around: u32,
     #[command(flatten)]
     target: Target,
 }
 
 pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> Result<Code, Failure> {
+    let period = Period::parse(args.since.as_deref(), args.until.as_deref(), &console.screen.options.zone)?;
     let (project, environment) = match infer_target(console, &args).await? {
         Some(target) => target,
         None => {
@@ -74,8 +90,14 @@ pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> R
         instance: args.instance,
         level: args.level.unwrap_or_default(),
         search: args.search.unwrap_or_default(),
+        since: period.since(),
+        until: period.until(),
+        context: args.around,
     };
     let client = console.client()?;
+    if period.is_limited() || args.around > 0 {
+        versions::require(&client, "searching logs by time or with --around").await?;
+    }
     let screen = &mut console.screen;
     tokio::select! {
         biased;
@@ -103,12 +125,12 @@ async fn infer_target(console: &mut Console, args: &LogsArgs) -> Result<Option<(
 
 async fn print_logs(client: &Client, screen: &mut Screen, mut request: LogsRequest) -> Result<(), Failure> {
     let mut disconnected_at: Option<Instant> = None;
-    let mut line_count = 0;
+    let mut printed = Printed::default();
     loop {
-        let error = stream_logs(client, screen, &request, &mut disconnected_at, &mut line_count).await?;
+        let error = stream_logs(client, screen, &request, &mut disconnected_at, &mut printed).await?;
         if error.is_none() && !request.follow {
-            if line_count == 0 {
-                screen.note("no log lines: the application printed nothing, or the logs have expired");
+            if let Some(note) = printed.closing_note(request) {
+                screen.note(&escape(&note));
             }
             return Ok(());
         }
@@ -126,13 +148,40 @@ async fn print_logs(client: &Client, screen: &mut Screen, mut request: LogsReque
     }
 }
 
+#[derive(Default)]
+struct Printed {
+    has_lines: bool,
+    has_notices: bool,
+    /// The `--until` for the earlier matches, if there are any.
+    earlier: String,
+}
+
+impl Printed {
+    fn closing_note(self, request: LogsRequest) -> Option<String> {
+        if !self.earlier.is_empty() {
+            let command = command(&LogsRequest { until: self.earlier, ..request });
+            return Some(format!("These are the newest matches. For the earlier ones, run: {command}"));
+        }
+        let note = match (self.has_lines, request.is_search(), self.has_notices) {
+            (true, _, _) => return None,
+            (false, true, false) if !request.search.is_empty() => NO_MATCH,
+            (false, true, false) => "no line matches",
+            (false, true, true) => "no line matches in the logs that could be read",
+            (false, false, _) => {
+                "no log lines from the selected instances; to read those of earlier ones too, add --since 7d"
+            }
+        };
+        Some(note.to_owned())
+    }
+}
+
 /// Prints lines until the stream closes. Returns the stream's error, if any.
 async fn stream_logs(
     client: &Client,
     screen: &mut Screen,
     request: &LogsRequest,
     disconnected_at: &mut Option<Instant>,
-    line_count: &mut u64,
+    printed: &mut Printed,
 ) -> Result<Option<ClientError>, Failure> {
     let result = client.send(request, Api::logs).await;
     let mut lines = match result {
@@ -143,8 +192,18 @@ async fn stream_logs(
         match lines.message().await {
             Ok(Some(line)) => {
                 *disconnected_at = None;
-                *line_count += 1;
-                print_line(screen, &line)?;
+                let is_notice = line.stream == LogStream::Notice.as_str();
+                (printed.has_lines, printed.has_notices) =
+                    (printed.has_lines || !is_notice, printed.has_notices || is_notice);
+                if line.earlier.is_empty() {
+                    print_with(
+                        screen,
+                        &line,
+                        if request.is_search() { timeline::format_date } else { timeline::time_of_day },
+                    )?;
+                } else {
+                    printed.earlier = line.earlier;
+                }
             }
             Ok(None) => return Ok(None),
             Err(status) => return Ok(Some(status.into())),
@@ -158,18 +217,26 @@ fn is_transient(error: &ClientError) -> bool {
 }
 
 pub(in crate::commands) fn print_line(screen: &mut Screen, line: &LogLine) -> io::Result<()> {
+    print_with(screen, line, timeline::time_of_day)
+}
+
+fn print_with(
+    screen: &mut Screen,
+    line: &LogLine,
+    format_time: fn(u64, &TimeZone) -> String,
+) -> io::Result<()> {
     if screen.is_json() {
         return screen.print_json_line(&json!({
             "time": timeline::timestamp(line.wall_ms).map(|at| at.to_string()),
             "instance": line.instance,
+            "release": line.release,
             "node": line.node,
             "stream": line.stream,
             "level": Some(&line.level).filter(|level| !level.is_empty()),
             "text": String::from_utf8_lossy(&line.text),
         }));
     }
-    let time = timeline::time_of_day(line.wall_ms, &screen.options.zone);
-    let prefix = format!("{time}  {} on {}", escape(&line.instance), escape(&line.node));
+    let prefix = format!("{}  {}", format_time(line.wall_ms, &screen.options.zone), escape(&line.origin()));
     let prefix = screen.options.stdout_colours.paint(Tone::Dim, &prefix);
     if screen.options.is_tty.stdout {
         return screen.print(&format!("{prefix}  {}", escape_bytes(&line.text)));

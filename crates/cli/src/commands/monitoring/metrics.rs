@@ -1,43 +1,53 @@
 //! `temps metrics`: requests, errors and response times over time.
 
+mod json;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-use temps_core::model::DAY;
+use temps_core::model::{DAY, HOUR};
 use temps_core::text;
-use temps_wire::client::Api;
+use temps_schedule::period::format_nanos;
+use temps_wire::client::{Api, ClientError};
 use temps_wire::proto::{
-    GetHistoryRequest, GetHistoryResponse, GetUsageRequest, HistoryInFlight, HistoryMarker, HistoryOfNode,
-    HistoryPoint,
+    GetHistoryRequest, GetHistoryResponse, GetPathsRequest, GetPathsResponse, GetUsageRequest, HistoryPoint,
+    LogsRequest, UsageHistory,
 };
+use temps_wire::wording::logs::DEFAULT_TAIL;
 use temps_wire::wording::responses::{describe_failures, failed_share, total_failed};
 
-use super::traffic::{format_tenths, missing_nodes_json, traffic_json, warn_missing_metrics};
-use super::{traffic, usage};
-use crate::commands::deployments::metrics;
+use super::period::Period;
+use super::traffic::{format_tenths, warn_missing_metrics};
+use super::{paths, traffic, usage};
+
 use crate::commands::{Console, parse_duration};
 use crate::exit::{Code, Failure};
-use crate::json::time;
+
 use crate::screen::{OutputOptions, Table, Tone, escape};
 use crate::settings::Target;
 use crate::timeline;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    after_help = "Metrics are kept for two hours at 1s resolution, for a day at 10s, and for 30 days at 5m. The IN FLIGHT column is the peak number of concurrent requests; 0 means that a release had instances but no requests. With --step 1s, that column shows one release draining while another takes over. Percentiles are upper bounds. CPU is the average over the whole period, MEMORY is the peak. For a single deployment, see \
+    after_help = "Metrics are kept for two hours at 1s resolution, for a day at 10s, and for 30 days at 5m. The IN FLIGHT column is the peak number of concurrent requests; 0 means that a release had instances but no requests. With --step 1s, that column shows one release draining while another takes over. Percentiles are upper bounds. CPU is the average over the whole period, MEMORY is the peak; both are left out for a period that has ended. The paths with the most time and the most failed requests come last. For a single deployment, see \
     `temps deployments metrics`.\n\n\
     Examples:\n  temps metrics -p my-app\n  temps metrics -p my-app --since 10m --step 1s\n  temps metrics --since 7d --json\n  temps metrics --all"
 )]
 pub struct MetricsArgs {
-    /// How far back in time to start
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
-    since: Duration,
+    /// Start of the period, such as 2h, 'yesterday 14:00' or a date; by default one hour before its end
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// End of the period; by default now
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Only count this release's requests in the tables of paths
+    #[arg(long, value_name = "RELEASE", value_parser = parse_release)]
+    release: Option<u64>,
     /// Time covered by each row, in whole seconds; the default gives at most 60 rows
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     step: Option<Duration>,
     /// Show the last hour's requests for all environments and nodes, and node resource usage
-    #[arg(long, conflicts_with_all = ["since", "step"])]
+    #[arg(long, conflicts_with_all = ["since", "until", "release", "step"])]
     all: bool,
     #[command(flatten)]
     target: Target,
@@ -56,7 +66,8 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
         return traffic::run(console).await;
     }
     let to_millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let since_ms = to_millis(args.since);
+    let period = Period::parse(args.since.as_deref(), args.until.as_deref(), &console.screen.options.zone)?;
+    let (since_ms, to_ms) = (period.length_ms().unwrap_or(HOUR), period.end_ms());
     if since_ms == 0 {
         return Err(Failure::usage("--since must be greater than 0").help("for example: 10m, 6h or 7d"));
     }
@@ -68,8 +79,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
     }
     let (project, environment) = console.announce(&args.target)?;
     let request =
-        GetHistoryRequest { project, environment, since_ms, step_ms, ..GetHistoryRequest::default() };
-    let history = console.client()?.send(&request, Api::get_history).await?;
+        GetHistoryRequest { project, environment, since_ms, to_ms, step_ms, ..GetHistoryRequest::default() };
     let (project, environment) = (&request.project, &request.environment);
     let usage_request = GetUsageRequest {
         project: project.clone(),
@@ -77,18 +87,61 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
         since_ms,
         ..GetUsageRequest::default()
     };
-    let usage = console.client()?.send(&usage_request, Api::get_usage).await?;
+    let paths_request = GetPathsRequest {
+        project: project.clone(),
+        environment: environment.clone(),
+        since: period.since(),
+        until: period.until(),
+        release: args.release,
+    };
+    let client = console.client()?;
+    let usage = async {
+        if to_ms.is_some() {
+            Ok(UsageHistory::default())
+        } else {
+            client.send(&usage_request, Api::get_usage).await
+        }
+    };
+    let (history, usage, paths) = tokio::join!(
+        client.send(&request, Api::get_history),
+        usage,
+        client.send(&paths_request, Api::get_paths)
+    );
+    let (mut history, usage) = (history?, usage?);
+    let paths = match paths {
+        Err(ClientError::Unsupported { .. }) if args.release.is_none() => GetPathsResponse::default(),
+        result => result?,
+    };
+    for missing in &paths.missing {
+        if history.missing.iter().all(|known| known.node != missing.node) {
+            history.missing.push(missing.clone());
+        }
+    }
     if console.screen.is_json() {
-        let mut output_json = to_json(project, environment, &history);
+        let mut output_json = json::to_json(project, environment, &history);
         output_json["usage"] = usage::to_json(&usage);
+        output_json["paths"] = paths::to_json(&paths);
         console.screen.print_json(&output_json)?;
         return Ok(Code::Success);
     }
     let text = render(&format!("{project} ({environment})"), &history, &console.screen.options);
     console.screen.print(&text)?;
-    let usage_text = usage::format_table(&usage);
-    if !usage_text.is_empty() {
-        console.screen.print(&format!("\n{usage_text}"))?;
+    let logs = LogsRequest {
+        project: project.clone(),
+        environment: environment.clone(),
+        since: args.since.map(|_| format_nanos(paths.from_ms * 1_000_000)).unwrap_or_default(),
+        until: args.until.map(|_| format_nanos(paths.to_ms * 1_000_000)).unwrap_or_default(),
+        tail: DEFAULT_TAIL,
+        ..LogsRequest::default()
+    };
+    for section in [usage::format_table(&usage)].into_iter().chain(paths::render(
+        &paths,
+        logs,
+        &console.screen.options.zone,
+    )) {
+        if !section.is_empty() {
+            console.screen.print(&format!("\n{section}"))?;
+        }
     }
     if history.step_ms > step_ms {
         let resolution = text::duration(history.step_ms);
@@ -98,52 +151,14 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
     Ok(Code::Success)
 }
 
+fn parse_release(text: &str) -> Result<u64, String> {
+    text.strip_prefix('r').unwrap_or(text).parse().map_err(|_| "write a release like r7".to_owned())
+}
+
 /// Returns the shortest step that yields at most `MAX_DEFAULT_ROWS` rows.
 fn default_step(since_ms: u64) -> u64 {
     let preset_step = DEFAULT_STEPS_MS.into_iter().find(|step| since_ms.div_ceil(*step) <= MAX_DEFAULT_ROWS);
     preset_step.unwrap_or_else(|| since_ms.div_ceil(MAX_DEFAULT_ROWS).next_multiple_of(DAY))
-}
-
-fn to_json(project: &str, environment: &str, history: &GetHistoryResponse) -> Value {
-    let marker_json = |m: &HistoryMarker| {
-        json!({
-            "time": time(Some(m.at_ms)),
-            "deployment": m.deployment,
-            "kind": m.kind,
-            "text": m.text,
-        })
-    };
-    json!({
-        "project": project,
-        "environment": environment,
-        "from": time(Some(history.from_ms)),
-        "to": time(Some(history.to_ms)),
-        "step_ms": history.step_ms,
-        "points": history.points.iter().map(point_json).collect::<Vec<_>>(),
-        "total": traffic_json(&history.total.unwrap_or_default()),
-        "releases": history.releases.iter().map(metrics::release_json).collect::<Vec<_>>(),
-        "markers": history.markers.iter().map(marker_json).collect::<Vec<_>>(),
-        "missing": missing_nodes_json(&history.missing),
-    })
-}
-
-fn point_json(p: &HistoryPoint) -> Value {
-    let node_json = |entry: &HistoryOfNode| {
-        let mut value = traffic_json(&entry.traffic.unwrap_or_default());
-        value["node"] = json!(entry.node);
-        value
-    };
-    let in_flight_json = |entry: &HistoryInFlight| json!({ "release": entry.release, "most": entry.most });
-    let mut value = traffic_json(&p.traffic.unwrap_or_default());
-    if let (None, Value::Object(fields)) = (&p.traffic, &mut value) {
-        fields.values_mut().for_each(|number| *number = Value::Null);
-    }
-    value["time"] = time(Some(p.at_ms));
-    value["seconds"] = json!(p.seconds);
-    value["nodes"] = p.nodes.iter().map(node_json).collect();
-    value["releases"] = p.releases.iter().map(metrics::release_json).collect();
-    value["in_flight"] = p.in_flight.iter().map(in_flight_json).collect();
-    value
 }
 
 fn render(title: &str, h: &GetHistoryResponse, options: &OutputOptions) -> String {

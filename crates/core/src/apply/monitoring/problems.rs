@@ -1,11 +1,14 @@
 //! Stores the cluster's open problems and each node's failing background tasks, and sends notifications about
 //! the problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found};
+use crate::apply::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged};
 use crate::command::ProblemCommand;
-use crate::model::{EventId, FailingTask, NodeId, ProblemNotice, ProblemRecord, Topic};
+use crate::model::{
+    BrokenPath, DeploymentId, EventId, FailingTask, InstanceId, MAX_BROKEN_PATHS, NodeId, ProblemNotice,
+    ProblemRecord, TargetEvent, Topic,
+};
 use crate::notification;
 
 const MAX_FAILING_TASKS: usize = 64;
@@ -16,7 +19,42 @@ impl ApplyContext<'_> {
         match command {
             ProblemCommand::TaskFailures { node, failures } => self.set_task_failures(*node, failures),
             ProblemCommand::Record { changes } => self.record_problems(changes),
+            ProblemCommand::BrokenPaths { deployment, paths } => self.add_broken_paths(*deployment, paths),
+            ProblemCommand::NearMemoryLimit { node, instances } => {
+                self.set_near_memory_limit(*node, instances)
+            }
         }
+    }
+
+    fn add_broken_paths(&mut self, id: DeploymentId, paths: &[BrokenPath]) -> ApplyResult {
+        let deployment =
+            self.state.deployments.get(&id).ok_or_else(|| not_found(format!("deployment {id}")))?;
+        let (environment, known) = (deployment.environment, &deployment.broken_paths);
+        let is_new = |new: &&BrokenPath| {
+            new.path.len() <= MAX_TEXT_BYTES && known.iter().all(|old| old.path != new.path)
+        };
+        let free_places = MAX_BROKEN_PATHS.saturating_sub(known.len());
+        let paths: Vec<_> = paths.iter().filter(is_new).take(free_places).cloned().collect();
+        if paths.is_empty() {
+            return unchanged();
+        }
+        if let Some(deployment) = self.state.deployments.get_mut(&id) {
+            deployment.broken_paths.extend(paths.iter().cloned());
+        }
+        self.emit_target_event(
+            Some(id),
+            Some(environment),
+            TargetEvent::PathsBroken { deployment: id, paths },
+        );
+        done()
+    }
+
+    fn set_near_memory_limit(&mut self, node: NodeId, near: &BTreeSet<InstanceId>) -> ApplyResult {
+        let instances = &self.state.instances;
+        let node_of = |id: &InstanceId| instances.get(id).filter(|i| i.occupies_node()).map(|i| i.node);
+        self.state.near_memory_limit.retain(|id| node_of(id).is_some_and(|other| other != node));
+        self.state.near_memory_limit.extend(near.iter().filter(|id| node_of(id) == Some(node)));
+        done()
     }
 
     fn set_task_failures(&mut self, node: NodeId, failures: &BTreeMap<String, FailingTask>) -> ApplyResult {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::artifact::Artifact;
+use super::broken_path::BrokenPath;
 use super::cause::Cause;
 use super::deployment_traffic::{DeploymentTraffic, ReportRequest};
 use super::evidence::Evidence;
@@ -233,6 +234,9 @@ pub struct Deployment {
     /// inconclusive, a later conclusive one replaces it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_jump: Option<Box<ErrorJump>>,
+    /// The paths that began to fail with this release. They are only reported, also after the deployment has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub broken_paths: Vec<BrokenPath>,
 }
 
 impl Deployment {
@@ -341,6 +345,7 @@ impl Deployment {
             uncounted_nodes: BTreeSet::new(),
             usual_error_lines: SmallMap::default(),
             error_jump: None,
+            broken_paths: Vec::new(),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::model::id::Millis;
 /// Maximum length of an excuse. It covers two whole failovers in a row.
 pub const MAX_EXCUSE_TIME: Millis = 5 * 60_000;
 /// How long a database may have been failing before the cluster notices.
-const DETECTION_TIME: Millis = 10_000;
+pub const DETECTION_TIME: Millis = 10_000;
 /// How far ahead an excuse reaches, and therefore how often the planner renews it.
 const RENEWAL_INTERVAL: Millis = 1_000;
 /// Minimum time between two excuses. A shorter gap is too little to judge a release by, so it is excused too.

@@ -8,11 +8,11 @@ use temps_core::command::{
     Reboot, RefChanges, RefTarget, SecondFactorCommand, SettingsChange, TaskRequest, VolumeCommand,
 };
 use temps_core::model::{
-    AddressMethod, BackupPlace, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId, ErrorLines, EventId,
-    Exit, FailingTask, Grant, InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId, ObservedState, Phase,
-    ProblemNotice, ProblemRecord, Ratio, Receiver, Redacted, ReleaseCounts, ReleaseId, Role, SessionId,
-    Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic, TrafficStats,
-    UnsavedData, UnsavedKind, UserId, Value, Verdict, VolumeId, WaitRecord, WaitSubject,
+    AddressMethod, BackupPlace, BrokenPath, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId,
+    ErrorLines, EventId, Exit, FailingTask, Grant, InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId,
+    ObservedState, Phase, ProblemNotice, ProblemRecord, Ratio, Receiver, Redacted, ReleaseCounts, ReleaseId,
+    Role, SessionId, Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic,
+    TrafficStats, UnsavedData, UnsavedKind, UserId, Value, Verdict, VolumeId, WaitRecord, WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -251,6 +251,14 @@ fn random_problem_command(rng: &mut StdRng, name: String) -> ProblemCommand {
     if rng.random() {
         let failures = [(text(), FailingTask { since, reason: text(), is_warning })].into();
         return ProblemCommand::TaskFailures { node: NodeId(random_number(rng)), failures };
+    }
+    if rng.random() {
+        let paths = vec![BrokenPath { path: text(), failures: Ratio::default(), before: Ratio::default() }];
+        return ProblemCommand::BrokenPaths { deployment: DeploymentId(since), paths };
+    }
+    if rng.random() {
+        let instances = [InstanceId(since)].into();
+        return ProblemCommand::NearMemoryLimit { node: NodeId(random_number(rng)), instances };
     }
     let notice =
         ProblemNotice { is_warning, project: text(), environment: text(), text: text(), command: text() };

@@ -3,9 +3,14 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use http::{HeaderValue, Method, StatusCode, Uri};
+use temps_logs::requests::SLOW_REQUEST;
+
+use super::UpstreamResponse;
 use crate::assets::recent::Pace;
-use crate::client::connections::{TICK, TickClock};
+use crate::client::monitoring::request_tally::{TalliedRequest, Target};
 use crate::client::responses::body_watch::{BodyWatch, Remainder};
+use crate::client::responses::local_reply::LocalReply;
 use crate::counters::CounterHandle;
 use crate::outcome::{Fault, LONG_WAIT, Outcome, classify};
 use crate::slow_paths::SlowPaths;
@@ -16,19 +21,34 @@ use crate::upstream::upload::Upload;
 /// A request that has no outcome yet. If it is dropped, the request counts as unanswered or cancelled.
 pub(crate) struct PendingRequest<'a> {
     counters: Option<Rc<CounterHandle>>,
-    path: &'a str,
+    method: Method,
+    /// The target as the client sent it.
+    uri: &'a Uri,
+    id: &'a HeaderValue,
+    /// Where the latest attempt went.
+    pub(crate) target: Target,
     /// Whether the client expects an event stream. A long wait is normal then, because some streams send
     /// their head only with the first event.
     is_subscription: bool,
     upload: Option<&'a Upload>,
-    clock: &'a TickClock,
-    started_at: u32,
+    started_at: Instant,
+    /// How long the client waited for the head of the response, once that has arrived.
+    head_wait: Duration,
 }
 
 impl<'a> PendingRequest<'a> {
-    pub(crate) fn new(clock: &'a TickClock, call: &Call, path: &'a str, upload: Option<&'a Upload>) -> Self {
-        let is_subscription = is_subscription(call);
-        Self { counters: None, path, is_subscription, upload, clock, started_at: clock.now() }
+    pub(crate) fn new(call: &Call, uri: &'a Uri, id: &'a HeaderValue, upload: Option<&'a Upload>) -> Self {
+        Self {
+            counters: None,
+            method: call.method().clone(),
+            uri,
+            id,
+            target: Target::default(),
+            is_subscription: is_subscription(call),
+            upload,
+            started_at: Instant::now(),
+            head_wait: Duration::ZERO,
+        }
     }
 
     /// Counts the request as accepted in an environment's `counters`. Only the first call has an effect, so a
@@ -40,39 +60,73 @@ impl<'a> PendingRequest<'a> {
         }
     }
 
-    pub(crate) fn fail(&mut self, fault: Fault) {
-        if let Some(counters) = self.counters.take() {
-            counters.record_failure(fault);
-        }
+    /// Records a failure to which the edge gives its own `reply`.
+    pub(crate) fn fail(&mut self, fault: Fault, reply: &LocalReply, host: &str) {
+        self.record_failure(fault, Some(reply.status()), Some(&reply.message(host)));
     }
 
     /// Records a response's head. Unless the head reports a failure, returns a guard that records the outcome of
     /// the body.
-    pub(crate) fn respond(&mut self, outcome: Outcome, remainder: Remainder) -> Option<PendingBody> {
-        if let Outcome::Failed(fault) = outcome {
-            self.fail(fault);
+    pub(crate) fn respond(&mut self, upstream: &UpstreamResponse) -> Option<PendingBody> {
+        let status = upstream.response.status();
+        self.head_wait = self.waited();
+        let is_notable = self.head_wait >= SLOW_REQUEST || upstream.outcome != Outcome::Answered;
+        self.target = upstream.target(is_notable);
+        if let Outcome::Failed(fault) = upstream.outcome {
+            self.record_failure(fault, Some(status), upstream.failure_reason());
         }
         let counters = self.counters.take()?;
-        if self.pace() == Pace::Slow {
-            counters.slow_paths().record_slow_success(self.path, self.waited(), Instant::now());
+        let request = self.tallied(Some(status), self.head_wait);
+        counters.requests.count_response(counters.worker, &request);
+        if !self.is_subscription {
+            counters.requests.log_if_slow(&request);
         }
-        let mut body = PendingBody { counters, is_counted: false };
-        if remainder != Remainder::Required {
+        if self.pace() == Pace::Slow {
+            counters.slow_paths().record_slow_success(self.uri.path(), self.head_wait, Instant::now());
+        }
+        let can_fail = upstream.remainder != Remainder::Nothing || status == StatusCode::SWITCHING_PROTOCOLS;
+        let request = can_fail.then(|| {
+            let Self { target, started_at, .. } = *self;
+            let (method, uri, id) = (self.method.clone(), self.uri.clone(), self.id.clone());
+            Box::new(AnsweredRequest { method, uri, id, target, status, started_at })
+        });
+        let mut body = PendingBody { counters, request, is_counted: false };
+        if upstream.remainder != Remainder::Required {
             body.count();
         }
         Some(body)
     }
 
+    /// Returns how fast the head of the response has arrived.
     pub(crate) fn pace(&self) -> Pace {
-        if self.clock.now() != self.started_at && self.waited() >= LONG_WAIT {
-            Pace::Slow
-        } else {
-            Pace::Prompt
+        if self.head_wait >= LONG_WAIT { Pace::Slow } else { Pace::Prompt }
+    }
+
+    fn record_failure(&mut self, fault: Fault, status: Option<StatusCode>, reason: Option<&str>) {
+        if let Some(counters) = self.counters.take() {
+            counters.record_failure(fault);
+            counters.requests.count_failure(
+                counters.worker,
+                &self.tallied(status, self.waited()),
+                fault,
+                reason,
+            );
+        }
+    }
+
+    fn tallied(&self, status: Option<StatusCode>, waited: Duration) -> TalliedRequest<'_> {
+        TalliedRequest {
+            method: &self.method,
+            path: self.uri.path(),
+            id: self.id,
+            target: self.target,
+            status,
+            waited,
         }
     }
 
     fn waited(&self) -> Duration {
-        let age = TICK * self.clock.now().wrapping_sub(self.started_at);
+        let age = self.started_at.elapsed();
         self.upload.map_or(age, |upload| upload.time_since_sent(age))
     }
 }
@@ -80,12 +134,23 @@ impl<'a> PendingRequest<'a> {
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         let Some(counters) = &self.counters else { return };
-        let ending = counters.slow_paths().departure(self.path, self.waited(), Instant::now());
+        let ending = counters.slow_paths().departure(self.uri.path(), self.waited(), Instant::now());
         match classify(ending).fault().filter(|_| !self.is_subscription) {
-            Some(fault) => counters.record_failure(fault),
+            Some(fault) => self.record_failure(fault, None, Some("the client left without a response")),
             None => counters.record_cancelled(),
         }
     }
+}
+
+/// What the log needs to know about a request if its response fails after the head.
+#[derive(Debug)]
+struct AnsweredRequest {
+    method: Method,
+    uri: Uri,
+    id: HeaderValue,
+    target: Target,
+    status: StatusCode,
+    started_at: Instant,
 }
 
 /// Tracks a response body after a successful head. If the [body is required](Remainder::Required) and this
@@ -93,6 +158,8 @@ impl Drop for PendingRequest<'_> {
 #[derive(Debug)]
 pub(crate) struct PendingBody {
     counters: Rc<CounterHandle>,
+    /// `None` if the whole response has arrived, or its failure is logged.
+    request: Option<Box<AnsweredRequest>>,
     is_counted: bool,
 }
 
@@ -110,6 +177,12 @@ impl PendingBody {
 
     pub(crate) fn fail(&mut self, fault: Fault) {
         self.counters.record_fault(fault);
+        if let Some(answered) = self.request.take() {
+            let AnsweredRequest { ref method, ref uri, ref id, target, status, started_at } = *answered;
+            let (status, waited) = (Some(status), started_at.elapsed());
+            let request = TalliedRequest { method, path: uri.path(), id, target, status, waited };
+            self.counters.requests.count_late_failure(self.counters.worker, &request, fault);
+        }
         self.count();
     }
 

@@ -13,6 +13,7 @@ use crate::client::connections::ActiveRequest;
 use crate::client::headers::{contains_token, sanitize_response};
 use crate::client::monitoring::log_entry::LogRecord;
 use crate::http1::body::Incoming;
+use crate::outcome::Fault;
 use crate::upstream::call::Call;
 use crate::upstream::event_stream::EventStream;
 use crate::upstream::lease::Lease;
@@ -49,6 +50,7 @@ pub(crate) fn deliver_response(
         let protocol =
             response.headers().get(UPGRADE).filter(|protocol| offers_upgrade(&call.headers, protocol));
         let (Some(client_upgrade), Some(protocol)) = (call.upgrade, protocol.cloned()) else {
+            counters.into_iter().for_each(|mut counters| counters.fail(Fault::Reset));
             return Err(active_request);
         };
         let is_websocket = protocol.as_bytes().trim_ascii().eq_ignore_ascii_case(b"websocket");

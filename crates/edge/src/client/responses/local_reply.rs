@@ -78,7 +78,7 @@ impl LocalReply {
         }
     }
 
-    fn status(&self) -> StatusCode {
+    pub(crate) fn status(&self) -> StatusCode {
         match self {
             LocalReply::Refused(Refusal::Connect) => StatusCode::METHOD_NOT_ALLOWED,
             LocalReply::Refused(Refusal::UnsupportedCoding) | LocalReply::UpgradeUnsupported => {

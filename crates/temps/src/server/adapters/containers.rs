@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use temps_agent::builder::BuildLogs;
 use temps_agent::images::{FindError, FoundImage, ImageManager, LoginError};
-use temps_agent::logs::{LogLine, Source, Until};
+use temps_agent::logs::{LogLine, Until};
 use temps_agent::runtime::docker::{Advice, DockerRuntime};
 use temps_api::backends::{self, FindImageError, LoginCheck, ResolvedImage};
 use temps_core::command::NewLogin;
@@ -92,11 +92,7 @@ pub(crate) fn line_to_proto(instance: u64, line: LogLine) -> InstanceLogLine {
     InstanceLogLine {
         instance,
         wall_ms: line.at,
-        stream: match line.source {
-            Source::Out => "out".to_owned(),
-            Source::Err => "err".to_owned(),
-            Source::Check => "check".to_owned(),
-        },
+        stream: temps_wire::states::LogStream::from(line.source).into(),
         text: line.bytes,
     }
 }

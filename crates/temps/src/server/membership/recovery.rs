@@ -106,11 +106,13 @@ fn trial_file(data_dir: &Path) -> PathBuf {
 /// Renames a Raft log left by a previous installation. The log is kept, although it is unusable without that
 /// installation's node identity.
 fn rename_old_log(data_dir: &Path) -> Result<()> {
-    let log_dir = data_dir.join("raft");
-    if log_dir.exists() {
-        let new_path = data_dir.join(format!("raft.before-{}", wall_clock()));
-        fs::rename(&log_dir, &new_path).with_context(|| format!("cannot rename {}", log_dir.display()))?;
-        warn!(new_path = %new_path.display(), "renamed a leftover Raft log");
+    // The restored cluster gives out the IDs of later environments and instances again, and must not show them their logs.
+    for dir in [data_dir.join("raft"), data_dir.join("logs")] {
+        if dir.exists() {
+            let new_path = dir.with_extension(format!("before-{}", wall_clock()));
+            fs::rename(&dir, &new_path).with_context(|| format!("cannot rename {}", dir.display()))?;
+            warn!(new_path = %new_path.display(), "renamed a leftover log");
+        }
     }
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Reads a container's log from the engine, line by line.
 //!
 //! The engine handles log rotation. If an engine restart interrupts a stream, reading resumes where it
-//! stopped.
+//! stopped. An engine that is followed too slowly skips whole files without saying so, and a stream that may have
+//! done that is opened again too. The lines that exist when a stream is opened are never skipped.
 
 use std::io;
 use std::pin::Pin;
@@ -10,20 +11,25 @@ use std::time::Duration;
 
 use bollard::container::LogOutput;
 use bollard::errors::Error as BollardError;
-use bollard::query_parameters::{LogsOptions, LogsOptionsBuilder};
+use bollard::query_parameters::LogsOptionsBuilder;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use temps_core::model::{InstanceId, Millis};
 
 use super::{Container, ENVIRONMENT_LABEL, PROJECT_LABEL, ResourceOwner, State};
-use crate::logs::{LogLine, Source, TAIL_LINES, Until, read_failure_line, to_text};
+use crate::logs::{LogLine, Source, Start, TAIL_LINES, Until, read_failure_line, to_text};
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::docker::engine::{Engine, PING_TIMEOUT, QUICK_TIMEOUT, SLOW_TIMEOUT};
 
 /// Delay before reconnecting to an unavailable engine.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The engine needs more time than this to fill a file, so two lines that are closer have no skipped file between them.
+const MIN_SKIPPED_TIME: SignedDuration = SignedDuration::from_millis(20);
+/// A reader that lags by less than this misses a file only in a burst: more than `BURST_BYTES` within this time.
+const HARMLESS_LAG: SignedDuration = SignedDuration::from_secs(1);
+const BURST_BYTES: usize = 1 << 20;
 
 type LogFrames = Pin<Box<dyn Stream<Item = Result<LogOutput, BollardError>> + Send>>;
 
@@ -32,18 +38,20 @@ pub(in crate::runtime::docker) fn lines(
     engine: Arc<Engine>,
     owner: ResourceOwner,
     instance: InstanceId,
-    tail: usize,
+    start: Start,
     until: Until,
 ) -> BoxStream<'static, io::Result<LogLine>> {
     let reader = ContainerLogReader {
         engine,
         owner,
         instance,
-        tail,
+        start,
         until,
         stream: None,
         has_opened: false,
-        last_timestamp: None,
+        tail_taken_at: None,
+        last_line: None,
+        held_line: None,
     };
     let lines = futures_util::stream::try_unfold(reader, |mut reader| async move {
         let line = reader.next_line().await?;
@@ -112,25 +120,50 @@ struct ContainerLogReader {
     engine: Arc<Engine>,
     owner: ResourceOwner,
     instance: InstanceId,
-    tail: usize,
+    start: Start,
     until: Until,
     stream: Option<LogStream>,
     /// Whether a stream has been opened before.
     has_opened: bool,
-    /// Timestamp of the newest line returned.
-    last_timestamp: Option<Timestamp>,
+    /// Older lines either were not requested, or were delivered by the first stream.
+    tail_taken_at: Option<Timestamp>,
+    /// The timestamp of the newest line returned, and when it arrived.
+    last_line: Option<(Timestamp, Timestamp)>,
+    /// The line to return after a notice.
+    held_line: Option<LogLine>,
 }
 
 struct LogStream {
     frames: LogFrames,
     /// Whether this is the final stream, so that no reconnect is needed when it ends.
     is_last: bool,
+    opened_at: Timestamp,
     /// Lines up to this time were already returned from an earlier stream.
     skip_until: Option<Timestamp>,
+    /// The timestamp of a line that this stream must begin with or before, or else the engine has deleted lines.
+    expected: Option<Timestamp>,
+    /// The start of the current period of `HARMLESS_LAG`, and the bytes that have arrived in it.
+    recent: (Timestamp, usize),
+}
+
+impl LogStream {
+    /// Whether the engine may have skipped a file between the last line and the one at `timestamp`. That requires
+    /// that the reader was still behind when the new line was written.
+    fn may_have_skipped(&self, (last, arrived_at): (Timestamp, Timestamp), timestamp: Timestamp) -> bool {
+        let lag = arrived_at.duration_since(last);
+        !self.is_last
+            && timestamp > self.opened_at
+            && timestamp.duration_since(last) >= MIN_SKIPPED_TIME
+            && timestamp <= arrived_at + MIN_SKIPPED_TIME
+            && (lag >= HARMLESS_LAG || self.recent.1 >= BURST_BYTES)
+    }
 }
 
 impl ContainerLogReader {
     async fn next_line(&mut self) -> io::Result<Option<LogLine>> {
+        if let Some(line) = self.held_line.take() {
+            return Ok(Some(line));
+        }
         loop {
             let Some(stream) = &mut self.stream else {
                 match self.open_stream().await {
@@ -148,10 +181,24 @@ impl ContainerLogReader {
             match frame {
                 Some(Ok(frame)) => {
                     let Some((timestamp, line)) = parse_frame(frame) else { continue };
-                    if stream.skip_until.is_none_or(|skip_until| timestamp > skip_until) {
-                        self.last_timestamp = self.last_timestamp.max(Some(timestamp));
-                        return Ok(Some(line));
+                    let missing_after = stream.expected.take().filter(|expected| timestamp > *expected);
+                    if stream.skip_until.is_some_and(|skip_until| timestamp <= skip_until) {
+                        continue;
                     }
+                    if self.last_line.is_some_and(|last| stream.may_have_skipped(last, timestamp)) {
+                        self.stream = None;
+                        continue;
+                    }
+                    let now = Timestamp::now();
+                    if now.duration_since(stream.recent.0) >= HARMLESS_LAG {
+                        stream.recent = (now, 0);
+                    }
+                    stream.recent.1 += line.bytes.len();
+                    self.last_line =
+                        Some((self.last_line.map_or(timestamp, |(last, _)| last.max(timestamp)), now));
+                    let Some(at) = missing_after else { return Ok(Some(line)) };
+                    self.held_line = Some(line);
+                    return Ok(Some(LogLine::gap(to_millis(at))));
                 }
                 None if stream.is_last => return Ok(None),
                 Some(Err(error)) if self.until == Until::Now => return Err(io::Error::other(error)),
@@ -172,28 +219,27 @@ impl ContainerLogReader {
         };
         let docker = self.engine.docker().await?;
         let should_follow = self.until == Until::Exited && container.state == State::Running;
-        let frames = docker.logs(&container.id, Some(self.options(should_follow)));
-        let skip_until = self.last_timestamp.filter(|_| self.has_opened);
-        if !self.has_opened {
-            self.has_opened = true;
-            // After a reconnect, resume from the current time. Older lines either were not requested or are
-            // delivered by this first stream.
-            self.last_timestamp = Some(Timestamp::now());
+        let (opened_at, last) = (Timestamp::now(), self.last_line.map(|(last, _)| last));
+        let skip_until = last.or(self.tail_taken_at);
+        let options =
+            LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).follow(should_follow);
+        let options = match skip_until.map_or(self.start, |last| Start::Time(to_millis(last))) {
+            Start::Time(time) => options.since(i32::try_from(time / 1_000).unwrap_or(0)).tail("all"),
+            Start::Tail(usize::MAX) => options.tail("all"),
+            Start::Tail(count) => options.tail(&count.to_string()),
+        };
+        let frames = Box::pin(docker.logs(&container.id, Some(options.build())));
+        if let Start::Tail(_) = self.start {
+            self.tail_taken_at.get_or_insert(opened_at);
         }
-        Ok(Some(LogStream { frames: Box::pin(frames), is_last: !should_follow, skip_until }))
+        self.has_opened = true;
+        let (is_last, recent) = (!should_follow, (opened_at, 0));
+        Ok(Some(LogStream { frames, is_last, opened_at, skip_until, expected: last, recent }))
     }
+}
 
-    fn options(&self, follow: bool) -> LogsOptions {
-        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).follow(follow);
-        match self.last_timestamp {
-            Some(last_timestamp) => {
-                let since = i32::try_from(last_timestamp.as_second()).unwrap_or(0);
-                options.since(since).tail("all").build()
-            }
-            None if self.tail == usize::MAX => options.tail("all").build(),
-            None => options.tail(&self.tail.to_string()).build(),
-        }
-    }
+fn to_millis(timestamp: Timestamp) -> Millis {
+    Millis::try_from(timestamp.as_millisecond()).unwrap_or(0)
 }
 
 /// Parses a frame into its timestamp and log line.
@@ -208,8 +254,7 @@ fn parse_frame(frame: LogOutput) -> Option<(Timestamp, LogLine)> {
     let text: Bytes = message.slice(space_index + 1..);
     let is_complete = text.last() == Some(&b'\n');
     let bytes = if is_complete { text.slice(..text.len() - 1) } else { text };
-    let timestamp_ms = Millis::try_from(timestamp.as_millisecond()).unwrap_or(0);
-    Some((timestamp, LogLine { at: timestamp_ms, source, is_complete, bytes }))
+    Some((timestamp, LogLine { at: to_millis(timestamp), source, is_complete, bytes }))
 }
 
 #[cfg(test)]

@@ -25,7 +25,8 @@ fn to_usage(stats: &ContainerStatsResponse) -> Usage {
     // Reclaimable page cache does not count as the application's memory.
     let cached_bytes = memory.and_then(|memory| {
         let counters = memory.stats.as_ref()?;
-        counters.get("inactive_file").or_else(|| counters.get("total_inactive_file")).copied()
+        let bytes = |name: &str| counters.get(name).or_else(|| counters.get(&format!("total_{name}")));
+        Some(["active_file", "inactive_file"].into_iter().filter_map(bytes).sum::<u64>())
     });
     let used_bytes = memory.and_then(|memory| memory.usage).unwrap_or_default();
     let disk_stats =
@@ -59,7 +60,7 @@ mod tests {
     fn converts_engine_stats() {
         let stats: ContainerStatsResponse = serde_json::from_value(serde_json::json!({
             "cpu_stats": { "cpu_usage": { "total_usage": 2_500_000_000_u64 } },
-            "memory_stats": { "usage": 9_437_184, "stats": { "inactive_file": 1_048_576 } },
+            "memory_stats": { "usage": 11_534_336, "stats": { "inactive_file": 1_048_576, "active_file": 2_097_152 } },
             "blkio_stats": { "io_service_bytes_recursive": [
                 { "major": 8, "minor": 0, "op": "Read", "value": 4_096 },
                 { "major": 8, "minor": 0, "op": "write", "value": 8_192 },

@@ -45,6 +45,7 @@ crate::named_enum! {
         SettingsKept = "settings_kept",
         AlreadyLive = "already_live",
         WorkerErrors = "worker_errors",
+        PathsBroken = "paths_broken",
         Ended = "ended",
         NodeLost = "node_lost",
         NodeReturned = "node_returned",

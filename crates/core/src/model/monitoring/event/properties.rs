@@ -177,6 +177,7 @@ fn target_row(event: &TargetEvent) -> Row<'_> {
         | TargetEvent::LinksKept { .. }
         | TargetEvent::AlreadyLive { .. } => (FORMAT_0_16, None, Other),
         TargetEvent::SettingsKept { .. } => (crate::version::FORMAT_0_18, None, Other),
+        TargetEvent::PathsBroken { .. } => (crate::version::FORMAT_0_18, Some(Topic::Warning), Other),
         TargetEvent::ReleasePromoted { .. } => (FORMAT_0_17, None, Rollout),
         TargetEvent::ProcessRecovered { .. } => (FORMAT_0_16, Some(Topic::AppRecovered), Other),
         TargetEvent::WorkerErrors { .. } => (FORMAT_0_16, Some(Topic::WorkerErrors), Other),

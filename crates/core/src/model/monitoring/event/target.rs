@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Cause, ErrorJump, NodeId, ReleaseId, TargetChange};
+use crate::model::{BrokenPath, Cause, DeploymentId, ErrorJump, NodeId, ReleaseId, TargetChange};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
@@ -58,6 +58,10 @@ pub enum TargetEvent {
     },
     SettingsKept {
         settings: Vec<KeptSetting>,
+    },
+    PathsBroken {
+        deployment: DeploymentId,
+        paths: Vec<BrokenPath>,
     },
 }
 
@@ -141,6 +145,10 @@ impl TargetEvent {
             ),
             Self::ProcessRecovered { process } => format!("Process {process} is serving again"),
             Self::WorkerErrors { jump } => format!("Warning: {}", jump.describe()),
+            Self::PathsBroken { deployment, paths } => {
+                let paths = Vec::from_iter(paths.iter().map(BrokenPath::describe));
+                format!("Warning: requests fail since deployment {deployment}. {}", paths.join("; "))
+            }
             Self::Blocked { lines } => lines.first().cloned().unwrap_or_default(),
             Self::Unblocked { subject } => format!("No longer blocked: {subject}"),
         }
