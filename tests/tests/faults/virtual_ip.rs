@@ -191,7 +191,12 @@ fn machine_that_was_cut_off_gives_up_the_address_quickly() -> Result {
     node.netns()?.shell(
         "nft 'add table netdev cut; add chain netdev cut in { type filter hook ingress device eth0 priority 0; policy drop; }'",
     )?;
-    site.await_holders("the address to move", |holders| holders.len() == 2)?;
+    let holders = site.await_holders("the address to move", |holders| holders.len() == 2)?;
+    // The old holder can still send, so the new one may have heard its last announcement, and begun a handover.
+    let new_holder = site.cluster.nodes[holders.iter().sum::<usize>() - old_holder].netns()?;
+    wait::until("the new holder to forward nothing", TIMEOUT, || {
+        new_holder.shell("nft list tables").is_ok_and(|tables| tables.trim().is_empty())
+    })?;
     node.netns()?.shell("nft delete table netdev cut")?;
     // This is shorter than a handover.
     let result = wait::until("the old holder to give up", Duration::from_secs(15), || {
