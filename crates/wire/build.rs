@@ -21,7 +21,7 @@ const BINARY_MESSAGES: [&str; 6] =
     ["BackupChunk", "BundleBase", "BundleChunk", "BundleDeltaChunk", "CommandInput", "DeployRequest"];
 
 /// Messages that carry secrets, directly or in encoded payloads. `src/proto.rs` implements `Debug` for them.
-const SECRET_MESSAGES: [&str; 33] = [
+const SECRET_MESSAGES: [&str; 35] = [
     ".temps.v1.AcmeDns",
     ".temps.v1.AddAddressRequest",
     ".temps.v1.AddBackupPlaceRequest",
@@ -41,6 +41,8 @@ const SECRET_MESSAGES: [&str; 33] = [
     ".temps.v1.JoinRequest",
     ".temps.v1.JoinResponse",
     ".temps.v1.ListVariablesResponse",
+    ".temps.v1.LogInRequest",
+    ".temps.v1.LogInResponse",
     ".temps.v1.NewSecret",
     ".temps.v1.PersonCode",
     ".temps.v1.Preview",

@@ -12,7 +12,10 @@ jobs:
       - uses: actions/checkout@v4
       - run: |
           curl -fsSL "$PACKAGES/install.sh" | sh -s -- --client --prefix "$HOME/.local" "$PACKAGES"
-          PATH=$HOME/.local/bin:$PATH temps deploy my-app . -y
+          export PATH="$HOME/.local/bin:$PATH"
+          temps deploy my-app . -e staging
+          # Run your tests against staging here.
+          temps deploy my-app --from "$GITHUB_SHA" -y
         env:
           PACKAGES: https://example.com/temps
           TEMPS_ENDPOINTS: n1.example.com:7400,n2.example.com:7400

@@ -17,3 +17,12 @@ jobs:
           endpoints: n1.example.com:7400,n2.example.com:7400
           token: ${{ secrets.TEMPS_TOKEN }}
           project: my-app
+          environment: staging
+      # Run your tests against staging here.
+      - uses: ./.github/actions/temps
+        with:
+          packages: https://example.com/temps
+          endpoints: n1.example.com:7400,n2.example.com:7400
+          token: ${{ secrets.TEMPS_TOKEN }}
+          project: my-app
+          from: ${{ github.sha }}

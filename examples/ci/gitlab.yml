@@ -13,4 +13,7 @@ deploy:
   script:
     - apt-get update -q && apt-get install -q -y --no-install-recommends ca-certificates curl git
     - curl -fsSL "$PACKAGES/install.sh" | sh -s -- --client --prefix "$HOME/.local" "$PACKAGES"
-    - PATH=$HOME/.local/bin:$PATH temps deploy my-app . -y
+    - export PATH="$HOME/.local/bin:$PATH"
+    - temps deploy my-app . -e staging
+    # Run your tests against staging here.
+    - temps deploy my-app --from "$CI_COMMIT_SHA" -y

@@ -102,6 +102,8 @@ impl Simulation {
                 spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
                 supersede: false,
                 upload_time: None,
+                build_of: None,
+                turn: None,
                 no_rollback: false,
                 basis: None,
             });

@@ -6,6 +6,7 @@ pub(crate) mod authorize;
 pub(crate) mod caller;
 pub mod followers;
 pub(crate) mod gate;
+pub(crate) mod login;
 pub(crate) mod push_tokens;
 pub(crate) mod scope;
 pub(crate) mod second_factor;

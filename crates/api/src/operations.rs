@@ -9,8 +9,11 @@ use tonic::{Request, Response, Streaming};
 
 use crate::auth::authenticate::Credentials;
 use crate::auth::caller::Caller;
+use crate::auth::login;
 use crate::auth::scope::Scope;
-use crate::auth::scope::Scope::{Anywhere, Cluster, Deployment, Domain, Instance, Listing, Project};
+use crate::auth::scope::Scope::{
+    Anywhere, Cluster, Deployment, Domain, Instance, LinkedProject, Listing, Project,
+};
 use crate::context::{ApiContext, with_stale_header};
 use crate::deltas;
 use crate::handlers::access::{audit, users};
@@ -127,6 +130,7 @@ macro_rules! operations {
 
 operations! {
     who_am_i: WhoAmIRequest => WhoAmIResponse, Viewer, |_| Anywhere, "showing the current identity", users::who_am_i;
+    log_out: LogOutRequest => LogOutResponse, Viewer, |_| Anywhere, "logging out", login::log_out;
     list_deployments: ListDeploymentsRequest => ListDeploymentsResponse, Viewer, |_| Listing, "reading", deployments::list_deployments;
     get_deployment: GetDeploymentRequest => DeploymentDetail, Viewer, |r| Deployment(r.number), "reading", deployments::get_deployment;
     get_metrics: GetMetricsRequest => DeploymentMetrics, Viewer, |r| Deployment(r.number), "reading", metrics::get_metrics;
@@ -236,8 +240,8 @@ operations! {
     rotate_volume_key: RotateVolumeKeyRequest => VolumeKeyStatus, Admin, |_| Cluster, "rotating the key of the volumes' backups", volume_key::rotate;
     get_volume_key_status: VolumeKeyStatusRequest => VolumeKeyStatus, Admin, |_| Cluster, "reading the status of the volumes' key", volume_key::status;
     list_databases: ListDatabasesRequest => ListDatabasesResponse, Viewer, |_| Listing, "reading", databases::list;
-    get_database: DatabaseName => Database, Viewer, |r| Project(&r.database), "reading", databases::get;
-    get_database_activity: DatabaseName => DatabaseActivity, Viewer, |r| Project(&r.database), "reading", databases::activity::get;
+    get_database: DatabaseName => Database, Viewer, |r| LinkedProject(&r.database), "reading", databases::get;
+    get_database_activity: DatabaseName => DatabaseActivity, Viewer, |r| LinkedProject(&r.database), "reading", databases::activity::get;
     create_database: CreateDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "creating a database", databases::create;
     update_database: UpdateDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "updating a database", databases::update;
     link_database: LinkDatabaseRequest => DatabaseChanged, Deployer, |r| Project(&r.database), "linking a database", databases::link;

@@ -2,6 +2,7 @@
 
 use temps_wire::MAX_MESSAGE_BYTES;
 use temps_wire::proto::join_server::JoinServer;
+use temps_wire::proto::login_server::LoginServer;
 use temps_wire::proto::peer_server::PeerServer;
 use temps_wire::proto::temps_server::TempsServer;
 use tonic::service::Routes;
@@ -18,8 +19,10 @@ pub fn routes(context: ApiContext) -> Routes {
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let temps_server = TempsServer::new(context.clone()).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let services =
-        Routes::new(temps_server).add_service(peer_server).add_service(JoinServer::new(context.clone()));
+    let services = Routes::new(temps_server)
+        .add_service(peer_server)
+        .add_service(JoinServer::new(context.clone()))
+        .add_service(LoginServer::new(context.clone()));
     let http_routes = axum::Router::new()
         .route("/metrics", axum::routing::get(scrape))
         .merge(crate::http::routes())

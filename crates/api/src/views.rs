@@ -112,12 +112,10 @@ impl<'a> ViewBuilder<'a> {
             promotable: can_keep(self.state, d),
             serves_again: d.phase == Phase::RolledBack && env.is_some_and(|e| e.current == Some(d.to)),
             position: d.position(),
-            chosen_release: match d.kind {
-                DeploymentKind::Deploy => None,
-                DeploymentKind::Rollback { target } => {
-                    self.state.deployments.get(&target).map(|chosen| chosen.to.0).filter(|id| *id != d.to.0)
-                }
-            },
+            chosen_release: self.state.chosen_release(d.to).map(|release| release.0),
+            unchanged_in: release
+                .and_then(|r| Some(r.spec.commit.as_ref()?.unchanged_in.clone()))
+                .unwrap_or_default(),
         }
     }
 
@@ -152,6 +150,7 @@ impl<'a> ViewBuilder<'a> {
             project,
             environment,
             release: serving.map(|release| release.0),
+            chosen_release: serving.and_then(|id| self.state.chosen_release(id)).map(|release| release.0),
             commit: self.state.release(serving).and_then(|r| r.spec.commit.as_ref()).map(commit_to_proto),
             private: release.is_some_and(|r| r.spec.routes.is_private()),
             live: current_deployment.map(|d| self.deployment(d)),

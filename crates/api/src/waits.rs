@@ -31,6 +31,6 @@ fn to_proto(state: &ClusterState, wait: &Wait, now: Millis) -> proto::Wait {
         command_ends_wait: wait.way_out.ends_wait(),
         problem: wait.is_problem,
         lines: wait.lines(state, now),
-        keep_command: wait.keep.map(|id| WayOut::Promote(id).command(state)).unwrap_or_default(),
+        keep_command: wait.keep.map(|id| WayOut::Keep(id).command(state)).unwrap_or_default(),
     }
 }

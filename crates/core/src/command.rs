@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{
     Acme, Certificate, CertificateId, DeploymentId, InstanceId, Maintenance, Millis, NodeId, RotatedSecrets,
-    Source, Spec, Variables,
+    Source, Spec, Turn, Variables,
 };
 
 pub use access::{Access, CodeSignIn, NewCode, NewToken, SecondFactorCommand};
@@ -150,6 +150,12 @@ pub enum Command {
         /// How long the client took to pack and upload the source.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         upload_time: Option<Millis>,
+        /// The deployment of the same project whose image or bundle to take, instead of building `source`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        build_of: Option<DeploymentId>,
+        /// Set if several services are deployed together.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        turn: Option<Turn>,
         /// Whether automatic rollback is turned off, so that the release stays even if its requests fail.
         #[serde(default, skip_serializing_if = "crate::model::is_default")]
         no_rollback: bool,
@@ -367,6 +373,8 @@ impl Command {
             spec: spec.clone(),
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         }

@@ -8,6 +8,9 @@ use crate::model::{BuildOptions, ContainerOptions, DEFAULT_CAPABILITIES, Injecte
 use crate::names::{is_secret_name, is_variable_name};
 use crate::text;
 
+/// The build secret of Next.js: a base64-encoded AES key, which also salts the IDs of Server Actions.
+pub const ACTION_KEY_SECRET: &str = "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY";
+
 /// Maximum total size of the files injected into containers, in bytes. The files must fit in a log entry.
 pub const MAX_FILES_BYTES: usize = 1 << 20;
 /// Minimum size of an in-memory directory (`shm`, `tmpfs`), in bytes.

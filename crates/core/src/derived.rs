@@ -165,7 +165,7 @@ fn lookup<'a>(inputs: Inputs<'a>, name: &str) -> Option<&'a Redacted> {
     inputs.into_iter().find_map(|values| values.get(name))
 }
 
-fn has_address(template: &str) -> bool {
+pub(crate) fn has_address(template: &str) -> bool {
     pieces(template).any(|piece| matches!(piece, Piece::Address(_)))
 }
 

@@ -17,6 +17,8 @@ pub const MAX_PROCESS_INSTANCES: u32 = 1_000;
 pub const MAX_INSTANCES: u64 = 2_000;
 /// Maximum number of entries in most lists, such as domains, variables and secrets.
 pub const MAX_NAMES: usize = 2_000;
+/// Maximum number of services that are deployed together.
+pub const MAX_SERVICES: usize = 50;
 /// Maximum number of networks in an allowlist. It is high because a CDN or a CI service can publish several
 /// thousand address ranges.
 pub const MAX_NETWORKS: usize = 10_000;
@@ -34,8 +36,10 @@ pub const MIN_BUNDLE_BYTES: u64 = 1 << 20;
 /// # Errors
 /// A message that names the list and its limit.
 pub fn check(state: &ClusterState, command: &Command) -> Result<(), String> {
-    if let Command::Deploy { project, environment, source, spec, .. } = command {
+    if let Command::Deploy { project, environment, source, spec, turn, .. } = command {
         check_spec(spec)?;
+        let service_count = turn.as_ref().map_or(0, |turn| turn.after.len() + 1);
+        check_list("the list of services", service_count, MAX_SERVICES, "deploy them in several commands")?;
         check_project_hosts(state, project, environment, spec)?;
         if let Source::Build { options, .. } = source {
             check_names([("`build.args`", options.args.len()), ("`build.secrets`", options.secrets.len())])?;

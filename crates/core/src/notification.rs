@@ -56,8 +56,18 @@ pub fn for_event(state: &ClusterState, event: &Event) -> Option<Notification> {
         title: format!("{}.", event.kind.describe_with(&|node| state.node_name(node))),
         details: Vec::new(),
     };
+    let is_database = environment.is_some_and(|e| Workload::of(state, e).is_database());
     match (&event.kind, event.deployment.and_then(|id| state.deployments.get(&id))) {
         (EventKind::Target { change }, _) => target::describe(state, change, &mut notification),
+        (kind, Some(deployment)) if is_database && state.format().hides_database_deployments() => {
+            let cause = deployment.cause.as_ref().filter(|_| matches!(kind, EventKind::Ended { .. }))?;
+            let name = &notification.project;
+            notification.title = format!("The image of the database {name} could not be built.");
+            notification.details = vec![
+                format!("Why: {}", cause.describe_with(&|node| state.node_name(node))),
+                format!("Next: temps databases show {name}"),
+            ];
+        }
         (_, Some(deployment)) => describe_deployment(state, deployment, &event.kind, &mut notification),
         (_, None) => {
             describe_application(state, event, &mut notification);
@@ -382,6 +392,7 @@ fn failed_instance_lines(state: &ClusterState, d: &Deployment) -> Vec<String> {
             | Cause::Unserved { .. }
             | Cause::HomePage { .. }
             | Cause::WorkerErrors { .. }
+            | Cause::OtherService { .. }
             | Cause::Cancelled { .. },
         )
         | None => None,

@@ -4,6 +4,7 @@
 //! result is no part of `apply`, so the rules can change without a new log format. The planner's repairs and
 //! rollbacks do not pass through here, and so are never refused.
 
+mod built_values;
 mod comparison;
 mod deploy;
 mod harm;
@@ -81,8 +82,28 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
     if let Intent::Deploy(deploy) = &request.intent {
         deploy.check_names(state, actor, request)?;
     }
+    let repeats_newest = match &request.intent {
+        Intent::Deploy(deploy) => deploy.source.is_none(),
+        intent => matches!(intent, Intent::Restart { .. }),
+    };
+    if let Some(waiting) = environment.and_then(|e| state.pending_deployment(e.id))
+        && repeats_newest
+        && crate::rollout::order::blocker(state, waiting).is_some()
+    {
+        return Err(Rejection::Conflict {
+            reason: format!(
+                "deployment {} of {} waits for other services, and this would run its code before them; wait for it, or cancel it",
+                waiting.id, request.project
+            ),
+        });
+    }
     let is_tied = state.format().checks_releases() || needs_newest_format(state, actor, request)?;
-    let command = to_command(state, request, is_tied.then(|| Basis::of(state, environment)))?;
+    let basis = is_tied.then(|| Basis::of(state, environment));
+    let base = environment.and_then(|e| accepted_release(state, e));
+    let command = match base.as_deref().and_then(|base| without_build(state, actor, request, base, basis)) {
+        Some(command) => command,
+        None => to_command(state, request, basis)?,
+    };
     let trial =
         version::for_command(state, &command).and_then(|format| try_out(state, actor, format, &command));
     let trial = match trial {
@@ -92,9 +113,11 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
             return Ok(Prepared { command, comparison: Err(rejection) });
         }
     };
-    let base = environment.and_then(|e| accepted_release(state, e));
     let mut comparison = Comparison::new(state, base.as_deref(), &trial.release, trial.target);
     (comparison.no_change, comparison.newest_deployment) = (trial.no_change, newest);
+    if let Intent::Deploy(deploy) = &request.intent {
+        comparison.take_build(state, deploy.build_of);
+    }
     if let Intent::Rollback { to, .. } = request.intent {
         rollback::check(state, request, to, &trial, &comparison)?;
     }
@@ -109,6 +132,7 @@ pub fn prepare(state: &ClusterState, actor: &str, request: &Request) -> Result<P
     }
     if !trial.no_change {
         comparison.harms.extend(harm::covered_code(state, request, &trial.release));
+        comparison.harms.extend(built_values::harms(state, request, &trial.release));
     }
     Ok(Prepared { command, comparison: Ok(comparison) })
 }
@@ -172,6 +196,21 @@ fn to_command(state: &ClusterState, request: &Request, basis: Option<Basis>) -> 
             Command::Redeploy { deployment, no_rollback, basis }
         }
     })
+}
+
+/// Returns a command that keeps the code of `base`, if the request has changed none of its watched files and nothing
+/// else calls for a build.
+fn without_build(
+    state: &ClusterState,
+    actor: &str,
+    request: &Request,
+    base: &Release,
+    basis: Option<Basis>,
+) -> Option<Command> {
+    let Intent::Deploy(deploy) = &request.intent else { return None };
+    let command = deploy.with_files_of(base)?.to_command(state, request, basis).ok()?;
+    let trial = try_out(state, actor, version::for_command(state, &command).ok()?, &command).ok()?;
+    (trial.no_change || trial.release.artifact.is_some()).then_some(command)
 }
 
 /// Whether a cluster that has not yet switched to log format 23 should do so for a rollback or a restart, which it

@@ -6,6 +6,7 @@ pub(crate) mod command_harm;
 pub mod dry_run;
 pub mod kept;
 pub mod metrics;
+pub(crate) mod order;
 pub mod promotion;
 pub(crate) mod ranking;
 pub mod rollback_target;

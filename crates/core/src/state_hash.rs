@@ -193,6 +193,7 @@ fn strip_cause_text(cause: &mut Cause) {
         | Cause::Unserved { .. }
         | Cause::HomePage { .. }
         | Cause::WorkerErrors { .. }
+        | Cause::OtherService { .. }
         | Cause::Cancelled { .. } => {}
     }
 }

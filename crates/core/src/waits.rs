@@ -25,7 +25,7 @@ pub struct Wait {
     /// lasts.
     pub on_expiry: String,
     pub way_out: WayOut,
-    /// The deployment to promote if the operator wants to keep the release that is being monitored. It is
+    /// The deployment to name if the operator wants to keep the release that is being monitored. It is
     /// suggested as an alternative to `way_out`.
     pub keep: Option<DeploymentId>,
     /// Whether the wait indicates a problem, as opposed to normal progress.
@@ -37,7 +37,8 @@ pub struct Wait {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WayOut {
     Cancel(DeploymentId),
-    Promote(DeploymentId),
+    SkipWait(DeploymentId),
+    Keep(DeploymentId),
     Resume(DeploymentId),
     RollBackTo(EnvironmentId, DeploymentId),
     Uncordon(NodeId),
@@ -74,8 +75,7 @@ impl Wait {
             _ if self.way_out.ends_wait() => "To end the wait".to_owned(),
             _ => "For details".to_owned(),
         };
-        let keep =
-            self.keep.map(|id| format!("To keep this release: {}", WayOut::Promote(id).command(state)));
+        let keep = self.keep.map(|id| format!("To keep this release: {}", WayOut::Keep(id).command(state)));
         [
             format!("{} {verb} for {}", describe_subject(state, &self.subject), self.blocker),
             format!("{deadline}: {}", self.on_expiry),
@@ -101,10 +101,11 @@ impl WayOut {
         };
         match self {
             Self::Cancel(id) => format!("temps deployments cancel {}", id.0),
-            Self::Promote(id) => format!("temps deployments promote {}", id.0),
+            Self::SkipWait(id) => format!("temps deployments skip-wait {}", id.0),
+            Self::Keep(id) => format!("temps deployments keep {}", id.0),
             Self::Resume(id) => format!("temps deployments resume {}", id.0),
             Self::RollBackTo(id, target) => {
-                format!("temps deployments rollback {} --to {}", flags(id), target.0)
+                format!("temps rollback {} --to {}", flags(id), target.0)
             }
             Self::Uncordon(node) => format!("temps nodes uncordon {}", state.node_name(*node)),
             Self::CancelJob(id, job) => format!("temps jobs cancel {job} {}", flags(id)),

@@ -96,6 +96,8 @@ impl DeployJob {
         if let Some(preview) = preview {
             self.environment = preview.environment();
             preview.apply(&mut self.file);
+        } else if let Some(origin) = &mut self.file.spec.origin {
+            origin.file = file::text_to_store(&self.application_directory);
         }
         Ok(self)
     }
@@ -122,9 +124,7 @@ impl DeployJob {
             detected.excludes.push(format!("{directories}{}", file::NAME));
             frameworks::apply_detected_settings(detected, &mut self.file);
         }
-        if let Some(origin) = &mut self.file.spec.origin {
-            plan.describe_in(origin, &self.file.build);
-        }
+        plan.describe_in(&mut self.file);
         Ok(plan)
     }
 

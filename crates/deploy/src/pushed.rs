@@ -8,7 +8,7 @@ use temps_core::model::{Commit, Origin, PREVIEW_ENVIRONMENT, Phase};
 use temps_project::Directory;
 use temps_project::push::DeployTarget;
 use temps_wire::client::{Api, Client, new_idempotency_key};
-use temps_wire::proto::{Accepted, ListDeploymentsRequest};
+use temps_wire::proto::{Accepted, DeployRequest, ListDeploymentsRequest};
 
 use crate::exit::{Code, Failure, finish};
 use crate::job::{DeployJob, load_project_file};
@@ -128,6 +128,18 @@ impl Deployer {
             }
         });
         Ok(past_deployments.collect())
+    }
+
+    /// Lets `--to` and `--from` find the environment's release by a commit that has not changed it. If the cluster
+    /// refuses that, they refuse the commit, so the push goes on.
+    pub async fn note_skipped(&self, project: &str, environment: &str, commit: &str) {
+        let request = DeployRequest {
+            project: project.to_owned(),
+            environment: environment.to_owned(),
+            skipped_commit: commit.to_owned(),
+            ..DeployRequest::default()
+        };
+        _ = self.client.send(&request, Api::deploy).await;
     }
 
     /// Returns the name that a branch's preview has or will get.

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use temps_core::text;
-use temps_project::DetectedProject;
 use temps_project::build_plan::BuildPlan;
 use temps_project::bundle::{self, Bundle, BundleError};
+use temps_project::{DetectedProject, context};
 use temps_wire::client::{Api, Client};
 use temps_wire::proto::HasBundleRequest;
 
@@ -54,7 +54,11 @@ pub async fn pack(
 ) -> Result<Bundle, Failure> {
     let directory = job.directory.clone();
     report_generated_dockerfile(screen, job, build_plan);
-    let plan = build_plan.pack_plan(&directory, &job.file.build).map_err(to_failure)?;
+    let mut plan = build_plan.pack_plan(&directory, &job.file.build).map_err(to_failure)?;
+    let path = job.file.spec.origin.as_ref().and_then(|origin| origin.directory.as_ref());
+    if let Some(root) = path.and_then(|path| context::path_in_repository(path, &job.file.build)) {
+        plan = plan.watching(root, &job.file.push.paths);
+    }
     // The thread stops when the counters are dropped, because nobody waits for the bundle then.
     let counters = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     let weak_counters = Arc::downgrade(&counters);
@@ -72,6 +76,9 @@ pub async fn pack(
         upload::with_progress_bar(screen, "Packing", done, total, pack_task).await.map_err(Failure::other)?;
     let bundle = bundle.map_err(to_failure)?;
     left_out::record(screen, job, &bundle);
+    if let Some(origin) = &mut job.file.spec.origin {
+        origin.watched_files.clone_from(&bundle.watched_files);
+    }
     let files = if bundle.files == 1 { "1 file".to_owned() } else { format!("{} files", bundle.files) };
     screen.note(&format!("Packed {files} ({})", text::bytes(bundle.bytes)));
     Ok(bundle)

@@ -86,8 +86,7 @@ pub async fn follow(
     accepted: &Accepted,
     options: WaitOptions,
 ) -> Result<Code, Failure> {
-    // The release is not live yet if somebody else's request for it is still being rolled out.
-    let is_done = accepted.no_change && !is_being_rolled_out(client, accepted.deployment).await;
+    let is_done = is_done(client, accepted).await;
     let code = if is_done {
         report_no_change(screen, accepted, &job.project, &job.environment)?
     } else {
@@ -106,21 +105,30 @@ pub async fn follow(
     Ok(code)
 }
 
-async fn is_being_rolled_out(client: &Client, number: u64) -> bool {
-    let deployment = watch::get_deployment(client, number).await.ok().and_then(|detail| detail.deployment);
-    deployment.and_then(|d| d.phase()).is_some_and(|phase| phase < Phase::Watching)
+/// Whether a request has nothing to wait for. Its release is not live yet if somebody else's request for it is still
+/// being rolled out.
+pub async fn is_done(client: &Client, accepted: &Accepted) -> bool {
+    if !accepted.no_change {
+        return false;
+    }
+    let detail = watch::get_deployment(client, accepted.deployment).await;
+    detail
+        .ok()
+        .and_then(|detail| detail.deployment?.phase())
+        .is_none_or(|phase| matches!(phase, Phase::Watching | Phase::Succeeded))
 }
 
 /// A source that is known, but not yet uploaded.
-struct PreparedSource {
-    source: Source,
+#[derive(Debug)]
+pub(crate) struct PreparedSource {
+    pub(crate) source: Source,
     /// The packed directory, and the time that packing took.
     packed: Option<(BuildPlan, Bundle, Duration)>,
     databases: Vec<Database>,
 }
 
 /// Resolves the image or packs the directory.
-async fn prepare(
+pub(crate) async fn prepare(
     screen: &mut Screen,
     client: &Client,
     job: &mut DeployJob,
@@ -151,7 +159,7 @@ async fn prepare(
 
 /// Waits for new databases, and uploads the packed directory, if there is one. Returns the time that packing and
 /// uploading took, in milliseconds.
-async fn upload(
+pub(crate) async fn upload(
     screen: &mut Screen,
     client: &Client,
     job: &DeployJob,
@@ -174,7 +182,9 @@ fn unchecked_domains_error(job: &DeployJob) -> Failure {
     .help(format!("set `domains` under [environments.{environment}.routes], to [] if it has none"))
 }
 
-async fn until_interrupted<T>(step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) async fn until_interrupted<T>(
+    step: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     tokio::select! {
         biased;
         () = wait_for_interrupt() => Err(Failure::new(Code::Interrupted, "interrupted; nothing was deployed")),
@@ -184,7 +194,7 @@ async fn until_interrupted<T>(step: impl Future<Output = Result<T, Failure>>) ->
 
 /// Returns the error to report if the user presses Ctrl-C after the deploy request is sent but before the
 /// response arrives.
-fn unknown_outcome_error() -> Failure {
+pub(crate) fn unknown_outcome_error() -> Failure {
     Failure::new(
         Code::Interrupted,
         "interrupted before the cluster responded; the deployment may have been accepted",

@@ -23,6 +23,16 @@ impl fmt::Display for Fingerprint {
     }
 }
 
+impl FromStr for Fingerprint {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        decode_part(text.trim())
+            .map(Self)
+            .ok_or("a fingerprint has 43 characters; was it truncated when copied?")
+    }
+}
+
 impl fmt::Debug for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
@@ -179,6 +189,13 @@ token!(
     SessionSecret,
     "tempssession1"
 );
+
+/// The CLI sends the secret of its session like any other token.
+impl From<SessionSecret> for ApiToken {
+    fn from(secret: SessionSecret) -> Self {
+        Self(secret.0)
+    }
+}
 
 /// Compares two hashes in constant time.
 #[must_use]

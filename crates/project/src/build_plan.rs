@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use temps_core::containers::public_variables::{SCRIPT_ARGUMENT, is_inlined};
-use temps_core::model::{Artifact, ArtifactKind, Origin, RuntimeKind, Source};
+use temps_core::derived;
+use temps_core::model::{Artifact, ArtifactKind, RuntimeKind, Source};
 
 use crate::bundle::{Bundle, BundleError, PackPlan};
 use crate::detect::{self, DetectInput, DetectedProject};
@@ -95,14 +96,19 @@ impl BuildPlan {
     }
 
     /// Records what the cluster must know about the Dockerfile.
-    pub fn describe_in(&self, origin: &mut Origin, build: &BuildRules) {
-        let BuildPlan::Image { generated, inputs, .. } = self else { return };
+    pub fn describe_in(&self, ProjectFile { spec, build, .. }: &mut ProjectFile) {
+        let derived_arguments: BTreeSet<_> = derived::build_argument_names(spec).cloned().collect();
+        let (BuildPlan::Image { generated, inputs, .. }, Some(origin)) = (self, &mut spec.origin) else {
+            return;
+        };
         let text = generated.as_ref().map_or(&inputs.dockerfile, |detected| &detected.dockerfile);
         let file =
             Dockerfile::parse_with_arguments(text, build.options.target.as_deref(), &build.options.args);
         origin.code_directory = file.image.code_directory().map(git::sanitize);
         origin.reads_public_variables =
             file.arguments.iter().any(|name| name == SCRIPT_ARGUMENT || is_inlined(name));
+        origin.reads_action_key = file.steps.contains(temps_core::containers::ACTION_KEY_SECRET);
+        origin.derived_arguments = derived_arguments.intersection(&file.arguments).cloned().collect();
     }
 
     /// Returns the deployment source to send to the cluster.

@@ -1,6 +1,10 @@
 //! Resolves `[build] context`, which selects an upload directory other than the one containing `temps.toml`.
 
+use std::cmp::Reverse;
+use std::path::Path;
+
 use crate::directory::with_forward_slashes;
+use crate::dockerfile::{self, Dockerfile};
 use crate::file::{BuildRules, DOCKERFILE};
 use crate::{Directory, ProjectError};
 
@@ -29,6 +33,40 @@ pub fn resolve(config_dir: &Directory, build: &mut BuildRules) -> Result<Directo
         build.dockerfile = with_forward_slashes(relative_path.join(DOCKERFILE)).to_str().map(str::to_owned);
     }
     Ok(context_dir)
+}
+
+/// Returns the path in the repository of the directory to upload. `directory` is that of `temps.toml`.
+#[must_use]
+pub fn path_in_repository(directory: &str, build: &BuildRules) -> Option<String> {
+    let context = build.context.as_deref().unwrap_or_default();
+    let mut parts = Vec::new();
+    for part in
+        directory.split('/').chain(context.split(['/', '\\'])).filter(|part| !matches!(*part, "" | "."))
+    {
+        match part {
+            ".." => _ = parts.pop()?,
+            name => parts.push(name),
+        }
+    }
+    Path::new(context).is_relative().then(|| parts.join("/"))
+}
+
+/// Returns the `context` that the directory's Dockerfile needs, if a parent in the same repository has more of the
+/// paths that it copies.
+pub(crate) fn needed_by_dockerfile(directory: &Directory) -> Option<String> {
+    let inputs = Dockerfile::parse(&dockerfile::read(directory, DOCKERFILE), None).inputs;
+    let count_in = |context: &str| {
+        let base = directory.join(context);
+        let paths = inputs.iter().map(|input| input.trim_start_matches('/')).filter(|path| !path.is_empty());
+        paths.filter(|path| base.has_file(path) || base.join(path).is_dir()).count()
+    };
+    let is_top = |context: &str| {
+        directory.join(context).has_file(".git") || directory.join(context).join(".git").is_dir()
+    };
+    let contexts: Vec<_> = (0..=MAX_PARENT_LEVELS).map(|levels| vec![".."; levels].join("/")).collect();
+    let in_repository = contexts.get(..=contexts.iter().position(|context| is_top(context))?)?;
+    let best = in_repository.iter().min_by_key(|context| Reverse(count_in(context)))?;
+    (!best.is_empty()).then(|| best.clone())
 }
 
 /// Searches the parent directories for the Dockerfile. If it is found, returns the matching `context` value.

@@ -10,7 +10,7 @@ use crate::build_plan::{self, AvailableRuntimes, BuildPlan, ProjectInput};
 use crate::detect::{self, Tree};
 use crate::file::{Builder, DOCKERFILE};
 use crate::needs::{self, Certainty, NamedVariable, Need, NeedsInput, Remedy, Report, Setting, waiting};
-use crate::{Directory, ProjectError, names};
+use crate::{Directory, ProjectError, context, names};
 
 const WEB: &str = "processes.web";
 
@@ -118,6 +118,14 @@ fn choose_build(
     document: &Document,
 ) -> Result<Candidate, ProjectError> {
     let tree = detect::scan(directory);
+    let may_use_dockerfile =
+        options.member.is_none() && options.builder.is_none_or(|b| b == Builder::Dockerfile);
+    // A generated Dockerfile would lack the files outside the directory, so this one stays whatever its flaws.
+    if let Some(context) = context::needed_by_dockerfile(directory).filter(|_| may_use_dockerfile) {
+        let mut document = document.clone();
+        document.set(Setting::new("build", "context", &*context), "the Dockerfile copies files from there");
+        return examine(directory, &tree, document, Some(Builder::Dockerfile), None);
+    }
     let examine = |builder, dockerfile| examine(directory, &tree, document.clone(), builder, dockerfile);
     let generate = || {
         examine(options.builder, None).map_err(|error| match (options.builder, options.command) {
@@ -165,10 +173,11 @@ fn examine(
     }
     let mut file = document.parse().map_err(ProjectError::new)?;
     file.build.builder = builder;
+    let context = &context::resolve(directory, &mut file.build)?;
     let plan = match builder {
         None | Some(Builder::Detected(_)) => build_plan::plan_detected(tree, &file)?,
         Some(_) => build_plan::choose(
-            ProjectInput { directory, file: &file, missing_file: None },
+            ProjectInput { directory: context, file: &file, missing_file: None },
             AvailableRuntimes::Both,
         )?,
     };
@@ -182,10 +191,8 @@ fn examine(
         return examine(directory, tree, document, builder, dockerfile);
     }
     let cluster_variables = &BTreeSet::new();
-    let mut report = needs::find_in_tree(
-        tree,
-        NeedsInput { file: &file, plan: &plan, context: directory, cluster_variables },
-    );
+    let mut report =
+        needs::find_in_tree(tree, NeedsInput { file: &file, plan: &plan, context, cluster_variables });
     // Add the detected start command and start over, because the image and the other needs depend on it.
     if let Some(mut command) = report.needs.iter().find(|need| need.name == Need::COMMAND).cloned() {
         meet(&mut document, &mut command);
@@ -250,6 +257,24 @@ mod tests {
             compared += 1;
         }
         assert!(compared > 10, "{compared}");
+    }
+
+    #[test]
+    fn keeps_a_dockerfile_that_needs_the_top_of_the_repository() {
+        let root = tempfile::tempdir().unwrap();
+        let service = root.path().join("apps/api");
+        for path in [&service, &root.path().join("shared"), &root.path().join(".git")] {
+            fs::create_dir_all(path).unwrap();
+        }
+        fs::write(service.join("app.py"), "").unwrap();
+        for (inputs, expected) in [("shared/ apps/api/", Some("../..")), ("app.py", None), (".", None)] {
+            let dockerfile = format!("FROM python\nCOPY {inputs} ./\nCMD [\"python\", \"app.py\"]\n");
+            fs::write(service.join("Dockerfile"), dockerfile).unwrap();
+            let text = draft(&Directory::local(&service), InitOptions::default()).unwrap().text;
+            let build = file::parse(&text, "production").unwrap().build;
+            assert_eq!(build.context.as_deref(), expected, "{text}");
+            assert!(!matches!(build.builder, Some(Builder::Detected(_))), "{text}");
+        }
     }
 
     #[test]

@@ -47,7 +47,7 @@ fn help_lists_each_command_under_its_heading() {
         assert!(help.contains("\n  rollback ") && help.contains("For the manual, open "), "{help}");
         assert!(!help.contains("address-helper") && !help.contains("\n  man "), "{help}");
     }
-    assert!(render_help(&["help", "deployments"]).contains("rollback"));
+    assert!(render_help(&["help", "deployments"]).contains("skip-wait"));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod error;
 mod join;
+mod login;
 mod old_nodes;
 mod watch;
 
@@ -29,6 +30,7 @@ use crate::proto::temps_client::TempsClient;
 
 pub use error::ClientError;
 pub use join::join;
+pub use login::log_in;
 
 use error::AttemptFailure;
 

@@ -10,6 +10,7 @@ pub mod conditions;
 mod connect;
 pub mod peers;
 pub mod proto;
+pub mod reference;
 pub mod serve;
 pub mod states;
 #[cfg(test)]

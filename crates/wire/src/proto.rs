@@ -71,6 +71,8 @@ redacted_debug! {
     JoinRequest { name, control, edge_peer, edge_http, version }
     JoinResponse { node }
     ListVariablesResponse {}
+    LogInRequest { name }
+    LogInResponse {}
     NewSecret { name, file, base64 }
     PersonCode { name, no_change }
     Preview { project, environment, branch, pull_request }

@@ -1,5 +1,5 @@
 name: Deploy with Temps
-description: Installs the command line of Temps and deploys a directory
+description: Installs the command line of Temps and deploys a directory, or a build that another environment has
 inputs:
   packages:
     description: Where the packages of Temps are, such as https://example.com/temps
@@ -16,6 +16,9 @@ inputs:
   directory:
     description: The directory to deploy
     default: .
+  from:
+    description: The environment or commit whose build is deployed, in place of the directory
+    default: ""
   environment:
     description: The environment
     default: production
@@ -25,11 +28,13 @@ runs:
     - shell: sh
       run: |
         command -v temps || curl -fsSL "$PACKAGES/install.sh" | sh -s -- --client --prefix "$HOME/.local" "$PACKAGES"
-        PATH=$HOME/.local/bin:$PATH temps deploy "$PROJECT" "./$DIRECTORY" -e "$ENVIRONMENT" -y
+        if [ -n "$FROM" ]; then set -- --from "$FROM"; else set -- "./$DIRECTORY"; fi
+        PATH=$HOME/.local/bin:$PATH temps deploy -p "$PROJECT" "$@" -e "$ENVIRONMENT" -y
       env:
         PACKAGES: ${{ inputs.packages }}
         PROJECT: ${{ inputs.project }}
         DIRECTORY: ${{ inputs.directory }}
+        FROM: ${{ inputs.from }}
         ENVIRONMENT: ${{ inputs.environment }}
         TEMPS_ENDPOINTS: ${{ inputs.endpoints }}
         TEMPS_TOKEN: ${{ inputs.token }}

@@ -1,7 +1,7 @@
 //! Runs the `temps` CLI as a user would.
 
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,19 @@ impl Cli {
     pub fn with_env(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Runs a Bash script in `directory`, in which `temps` is this CLI.
+    ///
+    /// # Errors
+    /// Like [`Cli::run`].
+    pub fn run_script(&self, directory: &Path, script: &str) -> Result<CliOutput> {
+        let programs = tempfile::tempdir()?;
+        std::os::unix::fs::symlink(&self.binary, programs.path().join("temps"))?;
+        let script = format!("PATH=$1:$PATH; cd \"$2\"; {script}");
+        let (programs, directory) = (programs.path().to_string_lossy(), directory.to_string_lossy());
+        let bash = Self { binary: "bash".into(), ..self.clone() };
+        bash.run(&["-euo", "pipefail", "-c", &script, "bash", &programs, &directory])
     }
 
     /// Builds the command without starting it.

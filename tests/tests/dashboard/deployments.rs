@@ -21,6 +21,7 @@ pub(crate) const FORMS: &[&str] = &[
     "RollBack",
     "Restart",
     "Redeploy",
+    "DeployToProduction",
     "PauseDeployment",
     "ResumeDeployment",
     "SkipWait",
@@ -107,6 +108,15 @@ fn stored_releases(cluster: &Cluster, walk: &Walk) -> Result {
         .says("was started to repeat deployment #3")
         .reads(LIST, NEWEST)
         .then(|| await_serving(cluster, "v2"))
+        .run();
+    let staged = cluster.write_app(&app("tested")?)?;
+    let staged = deployment_number(&cluster.cli().json(&["deploy", &staged, "-e", "staging"])?)?;
+    walk.form("DeployToProduction", format!("/deployments/{staged}"))
+        .asks("to shop / production")
+        .says("was started to run the build of deployment")
+        .reads(LIST, NEWEST)
+        .then(|| await_serving(cluster, "tested"))
+        .undo_with(|| deploy("v2"))
         .run();
     Ok(())
 }

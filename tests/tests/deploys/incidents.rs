@@ -79,7 +79,7 @@ fn operator_keeps_a_release() -> Result {
     let (cli, watched) = (cluster.cli(), |version| app(version)?.set("rollback.watch", "10m"));
     let number = cluster.deploy_detached(&watched("v1")?)?;
     cluster.await_deployment(number, "the watch period", DEPLOY_TIMEOUT, |d| d.has_event("watching"))?;
-    let answer = cli.text(&["deployments", "promote", &number.to_string()])?;
+    let answer = cli.text(&["deployments", "keep", &number.to_string()])?;
     check!(answer.contains("is kept"), "{answer}");
     check_eq!(cluster.await_finished(number, DEPLOY_TIMEOUT)?.phase, "succeeded", "the promoted deployment");
 
@@ -92,7 +92,7 @@ fn operator_keeps_a_release() -> Result {
     );
     let status = cli.run(&["status", "--check"])?;
     check!(
-        status.code == 9 && status.stdout.contains("promote 2") && status.stdout.contains("--to 1"),
+        status.code == 9 && status.stdout.contains("keep 2") && status.stdout.contains("--to 1"),
         "{status:?}"
     );
 
@@ -103,7 +103,7 @@ fn operator_keeps_a_release() -> Result {
     cluster.await_deployment(2, "the promotion", DEPLOY_TIMEOUT, |d| d.has_event("release_promoted"))?;
     wait::until("monitoring to report the failures", DEPLOY_TIMEOUT * 2, || {
         cli.run(&["status", "--check"])
-            .is_ok_and(|status| status.code == 9 && !status.stdout.contains("promote"))
+            .is_ok_and(|status| status.code == 9 && !status.stdout.contains("deployments keep"))
     })?;
     load.stop()?;
     check_eq!(cluster.instances("hello")?.iter().filter(|i| i.release == 2).count(), 2, "instances of r2");

@@ -23,6 +23,7 @@ mod reasons;
 mod rollback;
 mod rollout;
 mod schemas;
+mod services;
 mod settings;
 mod smoke_test;
 mod sockets;

@@ -110,7 +110,7 @@ fn canary_gets_weighted_traffic_with_sticky_clients() -> Result {
             clients_at_10_percent.len()
         );
 
-        cluster.cli().text(&["deployments", "promote", &id])?;
+        cluster.cli().text(&["deployments", "skip-wait", &id])?;
         await_step(2)?;
         let clients_at_50_percent = canary_clients()?;
         check!(

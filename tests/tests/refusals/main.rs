@@ -7,6 +7,8 @@ mod api;
 mod audit;
 mod commands;
 mod joining;
+mod login;
 mod oversized;
+mod references;
 mod second_factor;
 mod startup;

@@ -13,7 +13,7 @@ use temps_tests::{check, check_eq};
 
 use crate::api::{connect, post_form};
 
-const PASSWORD: &str = "correct horse battery";
+pub(crate) const PASSWORD: &str = "correct horse battery";
 
 fn output(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program).args(arguments).output().context(program)?;
@@ -21,12 +21,12 @@ fn output(program: &str, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-fn code(key: &str, seconds_ahead: u32) -> Result<String> {
+pub(crate) fn code(key: &str, seconds_ahead: u32) -> Result<String> {
     output("oathtool", &["--totp", "--base32", &format!("--now={seconds_ahead} seconds"), key])
 }
 
 /// Returns the attribute's value or the text that follows `marker`.
-fn value_after(page: &HttpResponse, marker: &str) -> String {
+pub(crate) fn value_after(page: &HttpResponse, marker: &str) -> String {
     page.text()
         .split(marker)
         .nth(1)

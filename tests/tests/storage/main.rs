@@ -15,6 +15,7 @@ mod migration_tools;
 mod needs;
 mod recovery;
 mod release_commands;
+mod services_guide;
 mod silent_servers;
 mod timelines;
 mod upgrade;

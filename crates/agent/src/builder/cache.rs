@@ -54,6 +54,7 @@ mod tests {
                 environment: String::new(),
                 secrets: [("TOKEN".to_owned(), Redacted(secret.to_owned()))].into(),
                 cache_scope: scope.to_owned(),
+                key_scope: String::new(),
                 is_preview: false,
                 source: Source::Bundle { bundle: Artifact::default() },
             };

@@ -3,11 +3,10 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use temps_core::containers::ACTION_KEY_SECRET;
 use temps_core::model::{BuildOptions, Redacted, Variables};
 use temps_core::nodes::assignment::BuildTask;
 
-/// Build secret: a base64-encoded AES key, which also salts the IDs of Server Actions.
-const ACTION_KEY_SECRET: &str = "NEXT_SERVER_ACTIONS_ENCRYPTION_KEY";
 /// Build argument that Next.js puts into URLs and headers.
 const DEPLOYMENT_ID_ARG: &str = "NEXT_DEPLOYMENT_ID";
 
@@ -22,12 +21,12 @@ impl ClusterKeys {
         Self(Box::new(derive))
     }
 
-    /// Returns the build's secrets. Adds a Server Action key, derived from the cache scope, unless the user
+    /// Returns the build's secrets. Adds a Server Action key, derived from the key scope, unless the user
     /// provided a key.
     pub(super) fn secrets(&self, task: &BuildTask, options: &BuildOptions) -> Variables {
         // Do not change this string: every derived key would change, and the next deployment would break
         // pages that are already open in browsers.
-        let derive_key = || STANDARD.encode((self.0)(&format!("Next.js action key of {}", task.cache_scope)));
+        let derive_key = || STANDARD.encode((self.0)(&format!("Next.js action key of {}", task.key_scope)));
         let key = options.args.get(ACTION_KEY_SECRET).cloned().unwrap_or_else(derive_key);
         let mut secrets = task.secrets.clone();
         secrets.entry(ACTION_KEY_SECRET.to_owned()).or_insert(Redacted(key));
@@ -91,7 +90,8 @@ mod tests {
                 project: String::new(),
                 environment: String::new(),
                 secrets,
-                cache_scope: cache.to_owned(),
+                cache_scope: String::new(),
+                key_scope: cache.to_owned(),
                 is_preview: false,
                 source: Source::Bundle { bundle: Artifact::default() },
             };

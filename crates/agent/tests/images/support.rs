@@ -183,6 +183,7 @@ impl Fixture {
         BuildTask {
             secrets: Default::default(),
             cache_scope: String::new(),
+            key_scope: String::new(),
             is_preview: false,
             release: ReleaseId(3),
             project: "shop".to_owned(),

@@ -235,6 +235,8 @@ impl Cluster {
             spec,
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         };

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use temps_core::model::{ClusterState, Millis, Role};
+use temps_core::model::{ClusterState, Millis, Role, Session, SessionKind};
 use temps_identity::token::{ApiToken, SessionSecret, hashes_equal};
 use temps_ledger::wall_clock;
 use temps_wire::client::IDEMPOTENCY_KEY_HEADER;
@@ -114,17 +114,8 @@ impl ApiContext {
         secret: &SessionSecret,
         client_ip: Option<IpAddr>,
     ) -> Option<Caller> {
-        let (hash, now) = (secret.hash(), self.ledger.now().max(state.clock));
-        let mut matching_session = None;
-        for session in state.people.sessions.values() {
-            if hashes_equal(&session.hash, &hash) {
-                matching_session = Some(session);
-            }
-        }
-        let session = matching_session.filter(|session| session.is_valid(now, wall_clock()))?;
-        let user = state.people.by_id.get(&session.user).filter(|user| !user.disabled)?;
-        let (principal, grant) = (Principal::User(user.id, session.id), user.grant.clone());
-        Some(Caller { principal, name: user.name.clone(), grant, client_ip, idempotency_key: None })
+        let session = find_session(state, &secret.hash(), SessionKind::Browser)?;
+        Some(Caller { client_ip, ..user_caller(state, session, self.ledger.now())? })
     }
 
     /// Returns whether the caller's credentials are still valid and the caller's permissions are unchanged.
@@ -146,7 +137,7 @@ impl ApiContext {
     }
 }
 
-/// Returns the caller for the token with this hash. Compares against every token, so that timing reveals
+/// Returns the caller for the token or the login with this hash. Compares against every token, so that timing reveals
 /// nothing about the hashes.
 fn token_caller(state: &ClusterState, hash: &str, now: Millis) -> Option<ApiResult<Caller>> {
     let mut matching_token = None;
@@ -155,10 +146,28 @@ fn token_caller(state: &ClusterState, hash: &str, now: Millis) -> Option<ApiResu
             matching_token = Some(token);
         }
     }
-    let token = matching_token?;
+    let Some(token) = matching_token else {
+        let caller = user_caller(state, find_session(state, hash, SessionKind::Cli)?, now);
+        return Some(caller.ok_or_else(|| Status::unauthenticated("the login has expired")));
+    };
     if !token.is_valid(now.max(state.clock), wall_clock()) {
         return Some(Err(Status::unauthenticated("the token has expired; ask an admin for a new one")));
     }
     let (principal, grant) = (Principal::Token(token.id), token.grant.clone());
     Some(Ok(Caller { principal, name: token.name.clone(), grant, client_ip: None, idempotency_key: None }))
+}
+
+/// Compares against every session, like [`token_caller`].
+fn find_session<'a>(state: &'a ClusterState, hash: &str, kind: SessionKind) -> Option<&'a Session> {
+    let matches: Vec<_> =
+        state.people.sessions.values().filter(|session| hashes_equal(&session.hash, hash)).collect();
+    matches.into_iter().find(|session| session.kind == kind)
+}
+
+/// Returns the session's user with their current role, unless the session has expired or the user is disabled.
+fn user_caller(state: &ClusterState, session: &Session, now: Millis) -> Option<Caller> {
+    let is_valid = session.is_valid(now.max(state.clock), wall_clock());
+    let user = state.people.by_id.get(&session.user).filter(|user| is_valid && !user.disabled)?;
+    let (principal, grant) = (Principal::User(user.id, session.id), user.grant.clone());
+    Some(Caller { principal, name: user.name.clone(), grant, client_ip: None, idempotency_key: None })
 }

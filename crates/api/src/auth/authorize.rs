@@ -25,7 +25,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 impl Scope<'_> {
     /// Returns the role that `grant` gives in this scope. For an unknown resource, returns the cluster-wide
     /// role.
-    fn role(self, state: &ClusterState, grant: &Grant) -> Option<Role> {
+    pub(crate) fn role(self, state: &ClusterState, grant: &Grant) -> Option<Role> {
         let role_in_project = |project: Option<&str>| match project {
             Some(project) => grant.project_role(project),
             None => grant.global_role(),
@@ -35,6 +35,11 @@ impl Scope<'_> {
             // Somebody whose last project was removed still has an account, and sees empty lists.
             Self::Listing | Self::Anywhere => grant.highest_role().or(Some(Role::Viewer)),
             Self::Project(name) => grant.project_role(name),
+            Self::LinkedProject(name) => grant.project_role(name).or_else(|| {
+                let links = temps_core::databases::find(state, name)?.database.links.keys();
+                let mut roles = links.map(|id| role_in_project(state.project_of_environment(*id)));
+                roles.any(|role| role >= Some(Role::Deployer)).then_some(Role::Viewer)
+            }),
             Self::Deployment(number) => role_in_project(state.project_of(DeploymentId(number))),
             Self::Instance(number) => {
                 let instance = state.instances.get(&InstanceId(number));
@@ -56,7 +61,7 @@ impl Scope<'_> {
         match self {
             Self::Cluster => " of the whole cluster".to_owned(),
             Self::Listing | Self::Anywhere => String::new(),
-            Self::Project(name) => format!(" in project {name}"),
+            Self::Project(name) | Self::LinkedProject(name) => format!(" in project {name}"),
             Self::Deployment(number) => format!(" for deployment {}", DeploymentId(number)),
             Self::Instance(number) => format!(" for instance {}", InstanceId(number)),
             Self::Domain(name) => format!(" for domain {name}"),
@@ -67,10 +72,10 @@ impl Scope<'_> {
     fn denial_error(self, caller: &Caller, min_role: Role, action: &str) -> Status {
         let subject = format!("{} {:?}", caller.principal.kind(), caller.name);
         match self {
-            Self::Project(name) if min_role == Role::Viewer => {
+            Self::Project(name) | Self::LinkedProject(name) if min_role == Role::Viewer => {
                 Status::not_found(format!("there is no project {name:?}"))
             }
-            Self::Project(name) => Status::permission_denied(format!(
+            Self::Project(name) | Self::LinkedProject(name) => Status::permission_denied(format!(
                 "{subject} is {}; {action} needs {} in project {name:?}",
                 caller.grant,
                 role_with_article(min_role)

@@ -128,6 +128,7 @@ impl Gate {
         match path.split('/').nth(1).unwrap_or_default() {
             "hooks" => Requirement::InBody(&self.webhooks),
             "temps.v1.Join" => Requirement::InBody(&self.joins),
+            "temps.v1.Login" => Requirement::InBody(&self.sign_ins),
             "sign-in" | "code" | "second-factor" if head.method == Method::POST => {
                 Requirement::InBody(&self.sign_ins)
             }

@@ -14,6 +14,8 @@ pub(crate) enum Scope<'a> {
     Anywhere,
     /// A project, by name.
     Project(&'a str),
+    /// The project of a database, which the deployers of its applications may also view.
+    LinkedProject(&'a str),
     /// A deployment, by number.
     Deployment(u64),
     /// An instance, by number.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use temps_core::command::{Access, CodeSignIn, SecondFactorCommand};
-use temps_core::model::{ClusterState, Index, Millis, Redacted, User, UserId};
+use temps_core::model::{ClusterState, Index, Millis, Redacted, SessionKind, User, UserId};
 use temps_identity::seal::Seal;
 use temps_identity::token::SessionSecret;
 use tonic::Status;
@@ -93,6 +93,7 @@ impl Challenge {
         context: &ApiContext,
         code: &str,
         client_ip: Option<IpAddr>,
+        kind: SessionKind,
     ) -> ApiResult<SessionSecret> {
         let outdated_error =
             || Status::unauthenticated("your account has changed in the meantime; sign in again");
@@ -105,6 +106,7 @@ impl Challenge {
             password_index: self.password_index,
             hash: secret.hash(),
             step,
+            kind,
         };
         let propose =
             |command| propose_access_change(context, &self.name, client_ip, Access::SecondFactor(command));

@@ -4,15 +4,16 @@ use std::net::IpAddr;
 
 use temps_core::audit;
 use temps_core::command::{Access, Command, Reply};
-use temps_core::model::{ClusterState, Millis, User};
+use temps_core::model::{ClusterState, Millis, SessionKind, User};
 use temps_identity::token::{CodeSecret, SessionSecret, TokenError};
 use temps_ledger::{Proposal, wall_clock};
 use temps_wire::serve::Slot;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::caller::{Caller, Principal};
 use super::second_factor::Challenge;
+use super::security_log::Refusal;
 use crate::context::ApiContext;
 use crate::handlers::access::users::normalise_login;
 use crate::refusal::{ledger_status, rejection_status};
@@ -52,8 +53,18 @@ pub(crate) async fn sign_in(
     slot: Option<&Slot>,
 ) -> Result<SignInStep, Status> {
     let user = verify_password(context, name, password, client_ip, slot).await?;
+    after_password(context, &user, client_ip, SessionKind::Browser).await
+}
+
+/// Continues the sign-in of a user whose password has been verified.
+pub(super) async fn after_password(
+    context: &ApiContext,
+    user: &User,
+    client_ip: Option<IpAddr>,
+    kind: SessionKind,
+) -> ApiResult<SignInStep> {
     if user.second_factor.is_some() {
-        return Ok(SignInStep::Challenge(Challenge::for_sign_in(context, &user)));
+        return Ok(SignInStep::Challenge(Challenge::for_sign_in(context, user)));
     }
     // Do not offer to set up a second factor here. Anyone who knew only the password could then register
     // their own authenticator app and take over the account.
@@ -62,7 +73,7 @@ pub(crate) async fn sign_in(
             "this cluster requires a second factor, and you have none; use your one-time code again, or ask an admin to reset your password",
         ));
     }
-    create_session(context, &user, client_ip).await
+    create_session(context, user, client_ip, kind).await
 }
 
 /// Returns the user with this name and password.
@@ -169,7 +180,7 @@ pub(crate) async fn redeem_code(
     if state.people.requires_second_factor {
         return Ok(SignInStep::Challenge(Challenge::for_enrolment(context, user)));
     }
-    create_session(context, user, client_ip).await
+    create_session(context, user, client_ip, SessionKind::Browser).await
 }
 
 /// Replaces the password of a user whose credentials have just been verified. Ends all of their sessions, because
@@ -179,13 +190,29 @@ pub(crate) async fn change_password(
     user: &User,
     password: &str,
     client_ip: Option<IpAddr>,
+    kind: SessionKind,
 ) -> ApiResult<SessionSecret> {
     let password = context.sign_in_limiter.hash(password).await?;
     let secret = SessionSecret::random(context.newest_ca()?);
     let (password_index, hash) = (user.password_index, secret.hash());
-    let access = Access::ChangePassword { user: user.id, password_index, password, hash };
+    let access = Access::ChangePassword { user: user.id, password_index, password, hash, kind };
     propose_access_change(context, &user.name, client_ip, access).await?;
     Ok(secret)
+}
+
+/// Logs and counts a sign-in that failed because of its credentials.
+pub(crate) fn record_failure(
+    context: &ApiContext,
+    typed_name: &str,
+    address: Option<IpAddr>,
+    operation: &str,
+    status: &Status,
+) {
+    if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied | Code::ResourceExhausted) {
+        let state = context.ledger.state();
+        let name = state.people.find_by_name(&typed_name.to_lowercase()).map(|user| user.name.as_str());
+        context.refusals.record(Refusal::SignIn, name, address, operation, status.message());
+    }
 }
 
 fn parse_code(context: &ApiContext, code: &str) -> ApiResult<CodeSecret> {
@@ -233,9 +260,11 @@ async fn create_session(
     context: &ApiContext,
     user: &User,
     client_ip: Option<IpAddr>,
+    kind: SessionKind,
 ) -> ApiResult<SignInStep> {
     let secret = SessionSecret::random(context.newest_ca()?);
-    let access = Access::SignIn { user: user.id, password_index: user.password_index, hash: secret.hash() };
+    let access =
+        Access::SignIn { user: user.id, password_index: user.password_index, hash: secret.hash(), kind };
     propose_access_change(context, &user.name, client_ip, access).await?;
     Ok(SignInStep::Session(secret))
 }

@@ -39,8 +39,8 @@ pub(crate) use access::{rotate, show_url};
 const MAX_EXTENSIONS: usize = 50;
 const OPERATIONS: [&str; 4] = ["connect", "import", "export", "export-sql"];
 /// Operations that the database image of Temps 0.15 does not support.
-const IMPORT_OPERATIONS: [&str; 5] =
-    ["import-file", "import-url", "import-status", "import-abandon", "cutover"];
+const IMPORT_OPERATIONS: [&str; 6] =
+    ["import-file", "import-overwrite", "import-url", "import-status", "import-abandon", "cutover"];
 
 pub(crate) async fn list(
     context: &ApiContext,
@@ -48,7 +48,10 @@ pub(crate) async fn list(
     _: ListDatabasesRequest,
 ) -> ApiResult<ListDatabasesResponse> {
     let state = context.read_best_effort().await.state;
-    let visible = databases::all(&state).filter(|view| caller.can_view(&view.database.name));
+    let is_visible = |view: &DatabaseView<'_>| {
+        Scope::LinkedProject(&view.database.name).role(&state, &caller.grant).is_some()
+    };
+    let visible = databases::all(&state).filter(is_visible);
     let problems = crate::problems::of_databases(&state, context.ledger.now());
     let mut databases: Vec<_> =
         visible.map(|view| view::to_proto(view, &caller, context.ledger.now(), &problems)).collect();
@@ -251,6 +254,11 @@ pub(super) fn operation_command(state: &ClusterState, start: &StartCommand) -> A
         view.database.settings.engine.require_postgres(feature).map_err(|reason| {
             Status::invalid_argument(format!("{reason}; use an RDB file, such as `valkey-cli --rdb` saves"))
         })?;
+    }
+    if operation == "import-overwrite" && view.serves_production() {
+        return Err(Status::already_exists(format!(
+            "{name} is used by a production environment, so its data is never replaced"
+        )));
     }
     let primary = view.database.primary().and_then(|copy| view.instance(DatabasePart::Copy(copy)));
     let primary = primary.ok_or_else(|| {

@@ -6,6 +6,7 @@ pub(crate) mod commands;
 pub(crate) mod comparison;
 pub(crate) mod explain;
 pub(crate) mod images;
+mod other_build;
 mod rebuild;
 pub(crate) mod releasing;
 pub(crate) mod watch;
@@ -41,7 +42,9 @@ pub(crate) async fn list_deployments(
     request: ListDeploymentsRequest,
 ) -> ApiResult<ListDeploymentsResponse> {
     let state = context.read_best_effort().await.state;
-    let environments = select_environments(&state, &caller, &request.project, &request.environment)?;
+    let mut environments = select_environments(&state, &caller, &request.project, &request.environment)?;
+    // The builds of a database's image are listed only for somebody who names it.
+    environments.retain(|e| !request.project.is_empty() || !state.databases.contains_key(&e.project));
     let limit = match request.limit {
         0 => DEFAULT_LIMIT,
         limit => limit.min(MAX_LIMIT),
@@ -98,6 +101,7 @@ pub(crate) async fn get_deployment(
                 comparison::to_proto(&found, (project, &environment.name), &caller)
             },
         ),
+        suits_production: other_build::suits_production(&state, deployment),
         release_to_start: environment
             .filter(|e| is_newest && e.status == EnvironmentStatus::Stopped)
             .and_then(|e| Some(e.current?.0)),

@@ -1,4 +1,4 @@
-//! HTTP endpoints that deploy an image or a stored bundle, or redeploy the current release.
+//! HTTP endpoints that deploy an image, a stored bundle or another build, or redeploy the current release.
 //!
 //! What the request leaves out stays as it is. A CI job therefore only needs to send the image name.
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use temps_core::model::{Artifact, Role, Source, Spec};
 use temps_wire::codec;
 use temps_wire::proto::temps_server::Temps;
-use temps_wire::proto::{Accepted, Commit, DeployRequest, DeploymentPreview, ResolveImageRequest};
+use temps_wire::proto::{Accepted, Commit, DeployRequest, DeploymentPreview, ResolveImageRequest, Turn};
 use tonic::Status;
 
 use super::openapi::{ApiDoc, ParamSource};
@@ -36,6 +36,11 @@ struct DeployBody {
     image: Option<String>,
     /// A previously uploaded bundle.
     bundle: Option<Bundle>,
+    /// Takes the image, commit and temps.toml of another deployment of the project: the name of its environment, its
+    /// number, its release or its commit.
+    from: Option<String>,
+    /// Set if several services are deployed together.
+    turn: Option<Turn>,
     /// The release settings. Defaults to those of the current release.
     #[schema(value_type = Option<Object>)]
     settings: Option<serde_json::Value>,
@@ -69,7 +74,7 @@ pub(super) fn routes() -> Router<ApiContext> {
 
 pub(super) fn describe(api: &mut ApiDoc) {
     let tag = "deployments";
-    let summary = "Deploy an image or a stored bundle, or redeploy the current release";
+    let summary = "Deploy an image, a stored bundle or the build of another environment, or redeploy the current release";
     api.operation::<DeployBody, Accepted>("post", DEPLOY_PATH, "deploy", ParamSource::body, tag, summary);
     let summary = "Preview a deployment without changing anything";
     api.operation::<DeployBody, DeploymentPreview>(
@@ -106,7 +111,8 @@ async fn to_grpc_request(
     request: Request,
 ) -> ApiResult<tonic::Request<DeployRequest>> {
     let (head, body) = read_request(request).await?;
-    let message = deploy_request(context, &head, extract::from_body(path, &head, &body)?).await?;
+    let message =
+        deploy_request(context, &head, extract::from_body(context, path, &head, &body).await?).await?;
     extract::grpc_request(&head, message)
 }
 
@@ -115,6 +121,12 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
     // Authorize before an image is pulled.
     let caller = extract::authenticate(context, head, Role::Deployer).await?;
     context.authorize(&caller, Role::Deployer, Scope::Project(&body.project), "deploying")?;
+    // An empty value is usually a variable that CI has not set.
+    if body.from.as_deref() == Some("") {
+        return Err(Status::invalid_argument(
+            "`from` is empty; name an environment, a deployment or a commit",
+        ));
+    }
     let source = match (body.image, body.bundle) {
         (Some(_), Some(_)) => {
             return Err(Status::invalid_argument("specify an image or a bundle, not both"));
@@ -144,6 +156,8 @@ async fn deploy_request(context: &ApiContext, head: &Parts, body: DeployBody) ->
         no_rollback: body.no_rollback,
         accept: body.accept,
         seen: body.seen,
+        from: body.from.unwrap_or_default(),
+        turn: body.turn,
         ..DeployRequest::default()
     })
 }

@@ -11,6 +11,7 @@ use temps_wire::client::IDEMPOTENCY_KEY_HEADER;
 use temps_wire::serve::PeerAddress;
 use tonic::Status;
 
+use super::references;
 use crate::auth::authenticate::Credentials;
 use crate::auth::caller::Caller;
 use crate::context::ApiContext;
@@ -26,19 +27,36 @@ pub(crate) const NUMERIC_PARAMS: [&str; 4] = ["number", "deployment", "node", "i
 /// times the memory of its text.
 const MAX_JSON_VALUES: usize = 50_000;
 
+/// More parameters than any request has.
+const MAX_LOOKUPS: usize = 32;
+
 /// Parses a message from the path parameters and the query string. A list is a repeated parameter.
-pub(crate) fn from_query<T: DeserializeOwned>(path: &RawPathParams, query: Option<&str>) -> ApiResult<T> {
-    let pairs: Vec<(String, String)> = serde_urlencoded::from_str(query.unwrap_or_default())
+pub(crate) async fn from_query<T: DeserializeOwned>(
+    context: &ApiContext,
+    path: &RawPathParams,
+    head: &Parts,
+) -> ApiResult<T> {
+    let pairs: Vec<(String, String)> = serde_urlencoded::from_str(head.uri.query().unwrap_or_default())
         .map_err(|e| Status::invalid_argument(format!("the query string cannot be parsed: {e}")))?;
     let path = path.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let params: Vec<_> = path.chain(pairs).collect();
+    let mut params: Vec<_> = path.chain(pairs).collect();
+    let find = |wanted: &str| params.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.clone());
+    let (project, environment) = (find("project"), find("environment"));
+    // A repeated parameter is refused below, and must not cause a lookup each time.
+    for (name, value) in params.iter_mut().take(MAX_LOOKUPS) {
+        let target = [project.as_deref(), environment.as_deref()];
+        if let Some(number) = references::resolve(context, head, target, (name, value)).await? {
+            *value = number.to_string();
+        }
+    }
     let encoded_params = serde_urlencoded::to_string(params).map_err(|e| Status::internal(e.to_string()))?;
     serde_path_to_error::deserialize(serde_html_form::Deserializer::from_bytes(encoded_params.as_bytes()))
         .map_err(|e| Status::invalid_argument(e.to_string()))
 }
 
 /// Parses a message from the path parameters and the JSON body.
-pub(crate) fn from_body<T: DeserializeOwned>(
+pub(crate) async fn from_body<T: DeserializeOwned>(
+    context: &ApiContext,
     path: &RawPathParams,
     head: &Parts,
     body: &Bytes,
@@ -49,12 +67,22 @@ pub(crate) fn from_body<T: DeserializeOwned>(
         ));
     }
     let mut fields = json_fields(head, body)?;
+    let target = ["project", "environment"]
+        .map(|wanted| path.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value));
+    for (name, value) in &mut fields {
+        if let Some(text) = value.as_str()
+            && let Some(number) = references::resolve(context, head, target, (name, text)).await?
+        {
+            *value = number.into();
+        }
+    }
     for (name, value) in path {
         let value = match NUMERIC_PARAMS.contains(&name) {
-            true => value
-                .parse::<u64>()
+            true => references::resolve(context, head, target, (name, value))
+                .await?
+                .or(value.parse().ok())
                 .map(Value::from)
-                .map_err(|_| Status::invalid_argument(format!("{name} must be a number, not {value:?}")))?,
+                .ok_or_else(|| Status::invalid_argument(format!("{name} must be a number, not {value:?}")))?,
             false => Value::from(value),
         };
         if fields.insert(name.to_owned(), value).is_some() {

@@ -13,6 +13,7 @@ pub(crate) mod git;
 pub(crate) mod hooks;
 mod openapi;
 pub(crate) mod problem;
+mod references;
 mod stream;
 mod table;
 

@@ -73,7 +73,7 @@ async fn stream_events(
 ) -> Result<Response, HttpError> {
     let (head, _) = read_request(request).await?;
     let last_event_id = head.headers.get("last-event-id").map(|id| id.to_str().unwrap_or_default());
-    let mut message: WatchDeploymentRequest = extract::from_query(&path, head.uri.query())?;
+    let mut message: WatchDeploymentRequest = extract::from_query(&context, &path, &head).await?;
     message.after = last_event_id.map(parse_event_id).transpose()?;
     let lines = Temps::watch_deployment(&context, extract::grpc_request(&head, message)?).await?.into_inner();
     Ok(sse_response(lines, |event: &proto::Event| {
@@ -88,7 +88,7 @@ async fn stream_build_log(
     request: Request,
 ) -> Result<Response, HttpError> {
     let (head, _) = read_request(request).await?;
-    let message: BuildLogRequest = extract::from_query(&path, head.uri.query())?;
+    let message: BuildLogRequest = extract::from_query(&context, &path, &head).await?;
     let lines = Temps::build_log(&context, extract::grpc_request(&head, message)?).await?.into_inner();
     Ok(sse_response(lines, |_: &LogLine| None))
 }
@@ -99,7 +99,7 @@ async fn stream_logs(
     request: Request,
 ) -> Result<Response, HttpError> {
     let (head, _) = read_request(request).await?;
-    let message: LogsRequest = extract::from_query(&path, head.uri.query())?;
+    let message: LogsRequest = extract::from_query(&context, &path, &head).await?;
     let lines = Temps::logs(&context, extract::grpc_request(&head, message)?).await?.into_inner();
     Ok(sse_response(lines, |_: &LogLine| None))
 }
@@ -110,7 +110,7 @@ async fn run_command(
     request: Request,
 ) -> Result<Response, HttpError> {
     let (head, body) = read_request(request).await?;
-    let start: StartCommand = extract::from_body(&path, &head, &body)?;
+    let start: StartCommand = extract::from_body(&context, &path, &head, &body).await?;
     let caller = extract::authenticate(&context, &head, Role::Deployer).await?;
     let lines = commands::run(&context, &caller, start, futures_util::stream::empty().boxed()).await?;
     Ok(sse_response(lines, |_: &CommandOutput| None))

@@ -13,15 +13,15 @@ use super::{extract, read_request, to_json_response};
 use crate::context::ApiContext;
 
 macro_rules! table {
-    (@extract query, $path:ident, $head:ident, $body:ident) => { extract::from_query(&$path, $head.uri.query()) };
-    (@extract body, $path:ident, $head:ident, $body:ident) => { extract::from_body(&$path, &$head, &$body) };
+    (@extract query, $context:ident, $path:ident, $head:ident, $body:ident) => { extract::from_query(&$context, &$path, &$head) };
+    (@extract body, $context:ident, $path:ident, $head:ident, $body:ident) => { extract::from_body(&$context, &$path, &$head, &$body) };
     ($($method:ident $route:literal $operation:ident $source:ident $request:ident => $response:ident, $tag:literal, $summary:literal;)*) => {
         pub(super) fn routes() -> Router<ApiContext> {
             Router::new()$(.route(
                 concat!("/api/v1", $route),
                 $method(async |State(context): State<ApiContext>, path: RawPathParams, request: Request| {
                     let (head, _body) = read_request(request).await?;
-                    let message: proto::$request = table!(@extract $source, path, head, _body)?;
+                    let message: proto::$request = table!(@extract $source, context, path, head, _body).await?;
                     let response = Temps::$operation(&context, extract::grpc_request(&head, message)?).await?;
                     Ok::<_, HttpError>(to_json_response(&response))
                 }),
@@ -38,6 +38,7 @@ macro_rules! table {
 
 table! {
     get "/whoami" who_am_i query WhoAmIRequest => WhoAmIResponse, "cluster", "Show the current user or token, and its role";
+    post "/logout" log_out body LogOutRequest => LogOutResponse, "people", "End the login of a person";
     get "/cluster" cluster_status query ClusterStatusRequest => ClusterStatusResponse, "cluster", "Show the leader, the Raft term and all nodes";
     post "/join-tokens" create_join_token body CreateJoinTokenRequest => CreateJoinTokenResponse, "cluster", "Create a join token for new nodes; the token is shown only once";
     put "/recovery-key" set_recovery_key body SetRecoveryKeyRequest => SetRecoveryKeyResponse, "cluster", "Set the public key used to encrypt backups";

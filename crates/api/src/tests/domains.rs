@@ -48,6 +48,8 @@ impl Fixture {
             spec,
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         };

@@ -3,5 +3,6 @@
 pub(super) mod audit;
 mod grant;
 pub(super) mod login;
+mod password;
 pub(super) mod people;
 pub(super) mod tokens;

@@ -6,6 +6,7 @@ mod args;
 mod connect;
 mod dumps;
 mod import;
+mod refresh;
 mod removal;
 mod view;
 mod wait;
@@ -112,6 +113,7 @@ pub(super) async fn run(console: &mut Console, command: DatabasesCommand) -> Res
             connect::run(console, &fetch(&client, &request.database).await?, &login, port, &client_args).await
         }
         DatabasesCommand::Import(args) => import::run(console, args).await,
+        DatabasesCommand::Refresh(args) => refresh::run(console, args).await,
         DatabasesCommand::Cutover(args) => import::cut_over(console, args).await,
         DatabasesCommand::Export { database, file, sql } => {
             dumps::export(console, &database, &file, sql).await

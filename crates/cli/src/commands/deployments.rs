@@ -6,6 +6,8 @@ mod build_log;
 mod control;
 pub(super) mod deploy;
 pub(super) mod exec;
+pub(super) mod in_order;
+mod lookup;
 pub(super) mod metrics;
 mod redeploy;
 mod restart;
@@ -23,16 +25,18 @@ use temps_wire::proto::{Deployment, Instance, ListDeploymentsRequest};
 use temps_wire::wording::{commit, releases, responses, timings};
 
 use super::project_argument::WithProject;
-use super::{Console, parse_deployment_number, parse_duration};
+use super::{Console, parse_duration};
 use crate::exit::{Code, Failure};
 use crate::screen::{Table, escape};
 use crate::settings::{ConfirmArgs, Filter};
 use crate::{json, summary, timeline, watch};
 
 use control::Action;
+use lookup::DeploymentArgs;
 pub(super) use restart::{RestartArgs, restart};
 pub(super) use rollback::{RollbackArgs, rollback};
-use wait::{WaitArgs, report_or_wait};
+pub(super) use wait::WaitArgs;
+use wait::report_or_wait;
 
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum DeploymentsCommand {
@@ -50,16 +54,14 @@ pub enum DeploymentsCommand {
     },
     /// Show a deployment's status and the reason for it
     Show {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: DeploymentArgs,
     },
     /// Follow a deployment until it finishes; the exit code indicates the result
     #[command(after_help = EXIT_CODES_HELP)]
     Watch {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: DeploymentArgs,
         /// How long to wait; the deployment continues after a timeout
         #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse_duration)]
         timeout: Duration,
@@ -69,15 +71,13 @@ pub enum DeploymentsCommand {
     },
     /// Print the events of a deployment
     Timeline {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: DeploymentArgs,
     },
     /// Print error rates, response times and failed requests for the old and new release
     Metrics {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: DeploymentArgs,
     },
     /// Explain why an instance was started, removed from routing or stopped
     #[command(after_help = "Example:\n  temps deployments why i7")]
@@ -91,9 +91,8 @@ pub enum DeploymentsCommand {
         after_help = "For the logs of the application itself, see `temps logs`.\n\nExample:\n  temps deployments logs 42 --tail 50"
     )]
     Logs {
-        /// The deployment number
-        #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-        number: u64,
+        #[command(flatten)]
+        deployment: DeploymentArgs,
         /// Stream the log until the build finishes
         #[arg(short, long)]
         follow: bool,
@@ -106,32 +105,39 @@ pub enum DeploymentsCommand {
     /// Cancel a deployment and roll back to the previous release
     Cancel {
         #[command(flatten)]
-        deployment: control::DeploymentArgs,
+        deployment: DeploymentArgs,
         #[command(flatten)]
         consent: ConfirmArgs,
     },
     /// Pause a deployment after its current step
-    Pause(control::DeploymentArgs),
+    Pause(DeploymentArgs),
     /// Resume a paused deployment
-    Resume(control::DeploymentArgs),
-    /// Skip the wait at the current rollout step, or accept a live release that is still being monitored
-    #[command(
-        after_help = "After the last step, this ends the watch period or the probation of the deployment's release. The release\n\
-        then counts as good, and is not rolled back automatically. `temps status --check` still reports failing requests."
-    )]
-    Promote {
+    Resume(DeploymentArgs),
+    /// Go on to the next step of a canary without waiting
+    SkipWait {
         #[command(flatten)]
-        deployment: control::DeploymentArgs,
-        /// Skip the waits at all remaining rollout steps
+        deployment: DeploymentArgs,
+        /// Skip the waits at all remaining steps
         #[arg(long)]
         all: bool,
     },
-    /// Roll back to the release of an earlier deployment
+    /// Keep a live release that is still being watched
     #[command(
-        after_help = "Examples:\n  temps deployments rollback -p my-app -e production\n  temps deployments rollback -p my-app --to 42 -y\n\n\
-        A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded.\n\
-        It goes back in code and settings. Passwords, allowlists, volumes, domains and rotated secrets stay as they are."
+        after_help = "This ends the watch period or the probation of the deployment's release. The release then counts as good, and\n\
+        is not rolled back automatically. `temps status --check` still reports failing requests."
     )]
+    Keep(DeploymentArgs),
+    /// Does what `skip-wait` or `keep` would, whichever applies at the moment
+    #[command(hide = true)]
+    Promote {
+        #[command(flatten)]
+        deployment: DeploymentArgs,
+        /// Skip the waits at all remaining steps
+        #[arg(long)]
+        all: bool,
+    },
+    /// The same as `temps rollback`
+    #[command(hide = true)]
     Rollback(WithProject<RollbackArgs>),
 }
 
@@ -175,22 +181,37 @@ pub(super) async fn run(console: &mut Console, command: DeploymentsCommand) -> R
             console.settings.positional_project = name;
             list(console, &filter, limit).await
         }
-        DeploymentsCommand::Show { number } => show(console, number).await,
-        DeploymentsCommand::Watch { number, timeout, until_live } => {
+        DeploymentsCommand::Show { deployment } => {
+            let number = deployment.number(console).await?;
+            show(console, number).await
+        }
+        DeploymentsCommand::Watch { deployment, timeout, until_live } => {
+            let number = deployment.number(console).await?;
             wait::watch(console, number, timeout, until_live).await
         }
-        DeploymentsCommand::Logs { number, follow, tail } => {
+        DeploymentsCommand::Logs { deployment, follow, tail } => {
+            let number = deployment.number(console).await?;
             build_log::show(console, number, follow, tail).await
         }
         DeploymentsCommand::Why { instance } => why::run(console, instance).await,
-        DeploymentsCommand::Timeline { number } => show_timeline(console, number).await,
-        DeploymentsCommand::Metrics { number } => metrics::show(console, number).await,
+        DeploymentsCommand::Timeline { deployment } => {
+            let number = deployment.number(console).await?;
+            show_timeline(console, number).await
+        }
+        DeploymentsCommand::Metrics { deployment } => {
+            let number = deployment.number(console).await?;
+            metrics::show(console, number).await
+        }
         DeploymentsCommand::Redeploy(args) => redeploy::run(console, args).await,
         DeploymentsCommand::Cancel { deployment, consent } => {
             control::cancel(console, &deployment, consent).await
         }
         DeploymentsCommand::Pause(deployment) => control::send(console, &deployment, Action::Pause).await,
         DeploymentsCommand::Resume(deployment) => control::send(console, &deployment, Action::Resume).await,
+        DeploymentsCommand::SkipWait { deployment, all } => {
+            control::send(console, &deployment, Action::SkipWait { all }).await
+        }
+        DeploymentsCommand::Keep(deployment) => control::send(console, &deployment, Action::Keep).await,
         DeploymentsCommand::Promote { deployment, all } => {
             control::send(console, &deployment, Action::Promote { all }).await
         }
@@ -226,7 +247,7 @@ async fn list(console: &mut Console, filter: &Filter, limit: u32) -> Result<Code
             d.project.clone(),
             d.environment.clone(),
             d.kind.clone(),
-            format!("r{}", d.release),
+            releases::name(d),
             summary::format_phase(d),
             d.by.clone(),
             created_at,

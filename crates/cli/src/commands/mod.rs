@@ -54,16 +54,17 @@ pub enum Commands {
     Init(projects::init::InitArgs),
     /// Generate a temps.toml from a Compose, Kamal, Fly or Heroku config file
     Import(projects::import::ImportArgs),
-    /// Deploy a directory or an image without downtime
+    /// Deploy a directory, an image or staging's build without downtime
     Deploy(deployments::deploy::DeployArgs),
     /// Roll back to the previous release, or to the release of an earlier deployment
     #[command(
-        after_help = "Examples:\n  temps rollback -p my-app\n  temps rollback -p my-app --to 42 -y\n\n\
-        A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded. \
-        `temps deployments rollback` is the same command."
+        after_help = "Examples:\n  temps rollback -p my-app\n  temps rollback -p my-app --to r12 -y\n  temps rollback -p api,web --to 1a2b3c4\n\n\
+        A rollback is a new deployment of a stored release: nothing is rebuilt or uploaded.\n\
+        It goes back in code and settings. Passwords, allowlists, volumes, domains and rotated secrets stay as they are.\n\n\
+        Name several services in the order in which you deploy them. The last goes back first."
     )]
     Rollback(project_argument::WithProject<deployments::RollbackArgs>),
-    /// List, show, watch, cancel and roll back deployments
+    /// List, show, watch and cancel deployments
     #[command(subcommand, visible_alias = "deployment")]
     Deployments(deployments::DeploymentsCommand),
     /// Create, list, configure and remove projects
@@ -285,7 +286,7 @@ impl Console {
     async fn dispatch(&mut self, command: Commands, root: clap::Command) -> Result<Code, Failure> {
         match command {
             Commands::Login(args) => access::login::login(self, args).await,
-            Commands::Logout(args) => access::login::logout(self, args),
+            Commands::Logout(args) => access::login::logout(self, args).await,
             Commands::Whoami => access::login::whoami(self).await,
             Commands::Context(args) => context::run(self, args),
             Commands::Deploy(args) => deployments::deploy::run(self, args).await,
@@ -397,14 +398,6 @@ impl From<String> for SecretArg {
 /// Returns a flag's value as it is written on the command line.
 fn value_name(value: impl clap::ValueEnum) -> String {
     value.to_possible_value().expect("no value is skipped").get_name().to_owned()
-}
-
-/// Parses a deployment number: `42` or `#42`.
-fn parse_deployment_number(text: &str) -> Result<u64, String> {
-    text.strip_prefix('#')
-        .unwrap_or(text)
-        .parse()
-        .map_err(|_| "expected a deployment number, such as 42".to_owned())
 }
 
 fn parse_duration(text: &str) -> Result<std::time::Duration, String> {

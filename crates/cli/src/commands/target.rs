@@ -5,7 +5,7 @@ use temps_project::{Directory, file, names};
 use super::Console;
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::{Filter, Origin, Owner, ProjectFilter, Setting, Target};
+use crate::settings::{Filter, Origin, Owner, ProjectFilter, Setting, Target, Targets};
 
 type Selection = Option<Setting<String>>;
 
@@ -28,6 +28,14 @@ impl Console {
     /// Returns the project and the environment.
     pub(super) fn target(&self, target: &Target) -> Result<(String, String), Failure> {
         Ok((self.project(target)?, self.environment(target)?))
+    }
+
+    /// Returns the projects, of which there is at least one, and the environment.
+    pub(super) fn targets(&self, targets: &Targets) -> Result<(Vec<String>, String), Failure> {
+        let (first, environment) = self.target(&targets.first())?;
+        let projects: Vec<_> = [first].into_iter().chain(targets.project.iter().skip(1).cloned()).collect();
+        check_services(&projects)?;
+        Ok((projects, environment))
     }
 
     pub(super) fn selected_project(&self, flag: Option<&str>) -> Result<Selection, Failure> {
@@ -111,6 +119,18 @@ impl Console {
             None => Ok(name),
         }
     }
+}
+
+/// Checks the projects of a command for several services.
+pub(super) fn check_services(projects: &[String]) -> Result<(), Failure> {
+    for (index, project) in projects.iter().enumerate() {
+        names::check("project", project).map_err(Failure::usage)?;
+        if projects[..index].contains(project) {
+            return Err(Failure::usage(format!("the project {project} is named twice"))
+                .help("name each service once"));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn no_project_error() -> Failure {

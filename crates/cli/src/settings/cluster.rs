@@ -105,6 +105,6 @@ impl Settings {
             Code::Forbidden,
             format!("not logged in (context \"{}\")", escape(&self.context().value)),
         )
-        .help("run `temps login ENDPOINT --token-stdin`, or set TEMPS_ENDPOINTS and TEMPS_TOKEN")
+        .help("run `temps login ENDPOINT --token-stdin` or the command on the dashboard's Account page, or set TEMPS_ENDPOINTS and TEMPS_TOKEN")
     }
 }

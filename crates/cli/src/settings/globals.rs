@@ -36,6 +36,24 @@ pub struct Target {
     pub(crate) environment: Option<String>,
 }
 
+/// Like [`Target`], for commands that act on several services together.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Targets {
+    /// Project name, or several in their order, separated by commas; defaults to the one in ./temps.toml
+    /// [env: TEMPS_PROJECT]
+    #[arg(short, long, value_name = "NAME", value_delimiter = ',')]
+    pub(crate) project: Vec<String>,
+    /// Environment name [default: production] [env: TEMPS_ENVIRONMENT]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) environment: Option<String>,
+}
+
+impl Targets {
+    pub(crate) fn first(&self) -> Target {
+        Target { project: self.project.first().cloned(), environment: self.environment.clone() }
+    }
+}
+
 /// The flag that selects a project, for commands that apply to all of its environments.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct ProjectArg {
@@ -73,10 +91,10 @@ pub struct ProjectFilter {
 /// Flags of a command whose argument, such as a deployment's number, already implies the target.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Owner {
-    /// Refuse unless it belongs to this project; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
+    /// The project to which it must belong; defaults to the one in ./temps.toml [env: TEMPS_PROJECT]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) project: Option<String>,
-    /// Refuse unless it belongs to this environment [env: TEMPS_ENVIRONMENT]
+    /// The environment to which it must belong [env: TEMPS_ENVIRONMENT]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) environment: Option<String>,
 }

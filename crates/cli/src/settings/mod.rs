@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 pub(crate) use credentials::Credentials;
 pub use globals::GlobalArgs;
-pub(crate) use globals::{ConfirmArgs, Filter, Owner, ProjectArg, ProjectFilter, Target};
+pub(crate) use globals::{ConfirmArgs, Filter, Owner, ProjectArg, ProjectFilter, Target, Targets};
 pub(crate) use node_cache::NodeCache;
 pub(crate) use paths::ConfigPaths;
 pub(crate) use temps_deploy::job::PRODUCTION;

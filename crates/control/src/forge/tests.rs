@@ -63,6 +63,8 @@ pub(crate) fn deploy(commit: &str, pull_request: Option<u64>) -> Command {
         },
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }

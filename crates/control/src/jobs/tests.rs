@@ -81,6 +81,8 @@ impl Simulation {
             spec,
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         };

@@ -35,6 +35,8 @@ async fn drives_deployment_to_completion() {
             spec,
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         },

@@ -115,6 +115,8 @@ impl Cluster {
             spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         });

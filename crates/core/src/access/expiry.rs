@@ -5,7 +5,9 @@
 //! the stored state. If the wall clock was wrong, the credential therefore works again once the clock is
 //! corrected.
 
-use crate::model::{ClusterState, DAY, JoinToken, Millis, OneTimeCode, SESSION_IDLE_TIMEOUT, Session, Token};
+use crate::model::{
+    ClusterState, DAY, JoinToken, Millis, OneTimeCode, SESSION_IDLE_TIMEOUT, Session, SessionKind, Token,
+};
 
 /// How far a wall clock may run ahead without making credentials expire early. One day covers a clock that is
 /// wrongly set to local time instead of UTC.
@@ -89,7 +91,10 @@ impl Session {
 
     /// Returns the cluster time at which the session ends unless it is used again.
     fn ends_at(&self) -> Millis {
-        self.expires_at.min(self.used_at.saturating_add(SESSION_IDLE_TIMEOUT))
+        match self.kind {
+            SessionKind::Browser => self.expires_at.min(self.used_at.saturating_add(SESSION_IDLE_TIMEOUT)),
+            SessionKind::Cli => self.expires_at,
+        }
     }
 }
 

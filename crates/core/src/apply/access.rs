@@ -6,14 +6,14 @@ mod second_factor;
 use super::{ApplyContext, ApplyResult, done, invalid, not_found, unchanged, validate};
 use crate::command::{Access, NewCode, NewToken, Outcome, Rejection, Resource};
 use crate::model::{
-    ClusterState, Grant, Index, MAX_SESSION_LIFETIME, Millis, OneTimeCode, Redacted, Role, Session,
-    SessionId, Token, TokenCreator, TokenId, User, UserId,
+    CLI_LOGIN_LIFETIME, ClusterState, Grant, Index, MAX_SESSION_LIFETIME, Millis, OneTimeCode, Redacted,
+    Role, Session, SessionId, SessionKind, Token, TokenCreator, TokenId, User, UserId,
 };
 
 const MAX_TOKENS: usize = 1_000;
 const MAX_USERS: usize = 1_000;
 const MAX_GRANT_PROJECTS: usize = 100;
-/// A sign-in beyond this limit evicts the user's least recently used session.
+/// A sign-in beyond this limit evicts the user's least recently used session of the same kind.
 const MAX_USER_SESSIONS: usize = 10;
 /// Maximum length of a token, code or session hash, in bytes.
 const MAX_HASH_LEN: usize = 128;
@@ -37,9 +37,11 @@ impl ApplyContext<'_> {
                 done()
             }
             Access::Redeem { code, name, password } => self.redeem_code(code, name.as_deref(), password),
-            Access::SignIn { user, password_index, hash } => self.sign_in(*user, *password_index, hash),
-            Access::ChangePassword { user, password_index, password, hash } => {
-                self.change_password(*user, *password_index, password, hash)
+            Access::SignIn { user, password_index, hash, kind } => {
+                self.sign_in(*user, *password_index, (hash, *kind))
+            }
+            Access::ChangePassword { user, password_index, password, hash, kind } => {
+                self.change_password(*user, *password_index, password, (hash, *kind))
             }
             Access::SignOut { session } => match self.state.people.sessions.remove(session) {
                 Some(_) => done(),
@@ -269,7 +271,13 @@ impl ApplyContext<'_> {
         Ok(Outcome::Done(Resource::User(id)))
     }
 
-    fn change_password(&mut self, id: UserId, seen: Index, password: &Redacted, hash: &str) -> ApplyResult {
+    fn change_password(
+        &mut self,
+        id: UserId,
+        seen: Index,
+        password: &Redacted,
+        (hash, kind): (&str, SessionKind),
+    ) -> ApplyResult {
         check_password_hash(password)?;
         if self.state.people.lacks_second_factor(self.check_sign_in(id, seen, hash)?) {
             return Err(denied_error("this account needs a second factor; sign in again"));
@@ -279,15 +287,20 @@ impl ApplyContext<'_> {
             user.password_index = self.index;
         }
         self.remove_sessions(id);
-        self.start_user_session(id, hash)
+        self.start_user_session(id, hash, kind)
     }
 
-    fn sign_in(&mut self, id: UserId, password_index: Index, hash: &str) -> ApplyResult {
+    fn sign_in(
+        &mut self,
+        id: UserId,
+        password_index: Index,
+        (hash, kind): (&str, SessionKind),
+    ) -> ApplyResult {
         let user = self.check_sign_in(id, password_index, hash)?;
         if user.second_factor.is_some() || self.state.people.requires_second_factor {
             return Err(denied_error("this account needs a second factor; sign in again"));
         }
-        self.start_user_session(id, hash)
+        self.start_user_session(id, hash, kind)
     }
 
     fn check_sign_in(&self, id: UserId, password_index: Index, hash: &str) -> Result<&User, Rejection> {
@@ -302,9 +315,13 @@ impl ApplyContext<'_> {
         Ok(user)
     }
 
-    fn start_user_session(&mut self, id: UserId, hash: &str) -> ApplyResult {
+    fn start_user_session(&mut self, id: UserId, hash: &str, kind: SessionKind) -> ApplyResult {
         let clock = self.state.clock;
-        let wall_expires_at = self.wall_expiry(MAX_SESSION_LIFETIME);
+        let lifetime = match kind {
+            SessionKind::Browser => MAX_SESSION_LIFETIME,
+            SessionKind::Cli => CLI_LOGIN_LIFETIME,
+        };
+        let wall_expires_at = self.wall_expiry(lifetime);
         let users = &mut self.state.people;
         if let Some(user) = users.by_id.get_mut(&id) {
             user.code = None;
@@ -312,7 +329,7 @@ impl ApplyContext<'_> {
         // Use only the cluster clock to decide which sessions have expired, because the wall clock may be
         // wrong.
         users.sessions.retain(|_, session| session.is_valid(clock, 0));
-        let user_sessions = users.sessions.values().filter(|s| s.user == id);
+        let user_sessions = users.sessions.values().filter(|s| s.user == id && s.kind == kind);
         if user_sessions.clone().count() >= MAX_USER_SESSIONS
             && let Some(oldest) = user_sessions.min_by_key(|s| (s.used_at, s.id)).map(|s| s.id)
         {
@@ -323,8 +340,9 @@ impl ApplyContext<'_> {
             id: SessionId(users.last_ids.1),
             user: id,
             hash: hash.to_owned(),
-            expires_at: clock.saturating_add(MAX_SESSION_LIFETIME),
+            expires_at: clock.saturating_add(lifetime),
             used_at: clock,
+            kind,
             wall_expires_at,
         };
         let resource = Resource::Session(session.id);

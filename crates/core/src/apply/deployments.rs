@@ -7,6 +7,7 @@ mod excuses;
 pub(super) mod failures;
 pub(super) mod instances;
 pub(super) mod operator;
+mod order;
 pub(super) mod planned;
 pub(super) mod receipt;
 mod redeploy;

@@ -141,10 +141,19 @@ impl ApplyContext<'_> {
                 spec,
                 supersede,
                 upload_time,
+                build_of,
+                turn,
                 no_rollback,
                 ..
             } => {
-                let outcome = self.deploy(project, environment, source, spec, *supersede)?;
+                let earlier = turn
+                    .as_ref()
+                    .map(|turn| self.earlier_members((project, environment), turn))
+                    .transpose()?;
+                let outcome = self.deploy((project, environment), (source, *build_of), spec, *supersede)?;
+                if let Some((turn, earlier)) = turn.as_ref().zip(earlier) {
+                    self.join_order(turn, earlier, &outcome);
+                }
                 if let Outcome::Done(Resource::Deployment(id)) = outcome {
                     self.record_timing(id, |timings, _| timings.upload_time = *upload_time);
                 }

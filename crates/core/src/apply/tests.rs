@@ -132,6 +132,8 @@ fn deploy(digest: char, spec: Spec) -> Command {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }
@@ -365,6 +367,8 @@ fn two_environments_cannot_claim_one_domain() {
         spec: domain_spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     };

@@ -63,13 +63,7 @@ pub(super) fn spec(spec: &Spec, format: LogFormat) -> Result<(), Rejection> {
     if let Some(commit) = &spec.commit {
         self::check_commit(commit)?;
     }
-    if let Some(Origin { project, repository, directory, code_directory, .. }) = spec.origin.as_deref()
-        && ![project, repository, directory, code_directory].into_iter().flatten().all(is_short_text)
-    {
-        return Err(invalid(format!(
-            "each part of a release's origin must be at most {MAX_COMMIT_CHARS} characters"
-        )));
-    }
+    spec.origin.as_deref().map_or(Ok(()), check_origin)?;
     if let Some(rules) = &spec.preview {
         check_preview_rules(rules)?;
     }
@@ -104,14 +98,35 @@ fn is_short_text(text: impl AsRef<str>) -> bool {
     text.as_ref().chars().count() <= MAX_COMMIT_CHARS && !text.as_ref().contains(char::is_control)
 }
 
+fn check_origin(origin: &Origin) -> Result<(), Rejection> {
+    let Origin {
+        project, repository, directory, code_directory, derived_arguments, file, watched_files, ..
+    } = origin;
+    let texts = [project, repository, directory, code_directory, watched_files].into_iter().flatten();
+    if texts.chain(derived_arguments).all(is_short_text)
+        && derived_arguments.len() <= crate::derived::MAX_COUNT
+        && file.as_ref().is_none_or(|text| text.0.len() <= Origin::MAX_FILE_BYTES)
+    {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "each part of a release's origin must be at most {MAX_COMMIT_CHARS} characters, and its temps.toml at most {} bytes",
+        Origin::MAX_FILE_BYTES
+    )))
+}
+
 fn check_commit(commit: &Commit) -> Result<(), Rejection> {
-    let Commit { hash, subject, author, reference, ancestors, .. } = commit;
+    let Commit { hash, subject, author, reference, ancestors, unchanged_in, .. } = commit;
     let is_abbreviated =
         |hash: &String| hash.len() == Commit::ANCESTOR_LEN && hash.bytes().all(|b| b.is_ascii_hexdigit());
-    if ancestors.len() > Commit::MAX_ANCESTORS || !ancestors.iter().all(is_abbreviated) {
+    if ancestors.len() > Commit::MAX_ANCESTORS
+        || unchanged_in.len() > Commit::MAX_UNCHANGED
+        || !ancestors.iter().chain(unchanged_in).all(is_abbreviated)
+    {
         return Err(invalid(format!(
-            "a commit may list at most {} ancestors, each as {} hexadecimal digits",
+            "a commit may list at most {} ancestors and {} commits with the same content, each as {} hexadecimal digits",
             Commit::MAX_ANCESTORS,
+            Commit::MAX_UNCHANGED,
             Commit::ANCESTOR_LEN
         )));
     }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Basis;
-use crate::model::{Grant, Index, Millis, Redacted, SessionId, TokenId, UserId};
+use crate::model::{Grant, Index, Millis, Redacted, SessionId, SessionKind, TokenId, UserId};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
@@ -81,6 +81,8 @@ pub enum Access {
         password_index: Index,
         /// SHA-256 of the session's secret, in hex.
         hash: String,
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        kind: SessionKind,
     },
     /// Replaces the password of a user whose credentials have been verified, and replaces all of their sessions
     /// with a new one. Unlike a reset, it keeps the second factor.
@@ -92,6 +94,8 @@ pub enum Access {
         password: Redacted,
         /// SHA-256 of the new session's secret, in hex.
         hash: String,
+        #[serde(default, skip_serializing_if = "crate::model::is_default")]
+        kind: SessionKind,
     },
     SignOut {
         session: SessionId,
@@ -136,4 +140,6 @@ pub struct CodeSignIn {
     pub hash: String,
     /// The TOTP time step of the code.
     pub step: u64,
+    #[serde(default, skip_serializing_if = "crate::model::is_default")]
+    pub kind: SessionKind,
 }

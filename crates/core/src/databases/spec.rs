@@ -165,6 +165,16 @@ impl<'a> DatabaseView<'a> {
         })
     }
 
+    /// Whether an environment named `production`, `prod`, `prod-eu` or similar is linked to the database.
+    #[must_use]
+    pub fn serves_production(self) -> bool {
+        let mut environments = self.database.links.keys().filter_map(|id| self.state.environments.get(id));
+        environments.any(|environment| {
+            let name = environment.name.replace("preprod", "").replace("pre-prod", "");
+            name.contains("prod") || name.contains("live")
+        })
+    }
+
     /// Whether the primary has reported a program that knows the import option `replace`, which revision 2 added.
     #[must_use]
     pub fn supports_replace(self) -> bool {

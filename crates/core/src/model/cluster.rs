@@ -171,6 +171,9 @@ pub struct Environment {
     /// The jobs of the live release, and those of releases that a rollback could restore.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, Job>,
+    /// The environment whose derived build keys this one shares, since it has taken a build from there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_keys_of: Option<EnvironmentId>,
     /// Whether the environment kept the defaults of version 0.7. Only log formats up to 22 read this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub legacy_defaults: Option<LegacyDefaults>,

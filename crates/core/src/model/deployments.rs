@@ -11,6 +11,7 @@ pub(super) mod excuse;
 pub(super) mod finding;
 pub(super) mod incidents;
 pub(super) mod instance;
+pub(super) mod order;
 pub(super) mod origin;
 pub(super) mod reason;
 pub(super) mod smoke_test;

@@ -20,8 +20,8 @@ mod volumes;
 pub use access::audit::{ActorKind, AuditEntry, AuditLog, AuditOutcome, AuditShare, OlderAuditEntry};
 pub use access::tokens::{JoinToken, Role, Token};
 pub use access::users::{
-    Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT, SecondFactor, Session,
-    TokenCreator, User, Users,
+    CLI_LOGIN_LIFETIME, Grant, MAX_SESSION_LIFETIME, OneTimeCode, SESSION_COOKIE, SESSION_IDLE_TIMEOUT,
+    SecondFactor, Session, SessionKind, TokenCreator, User, Users,
 };
 pub use backups::backup::{
     BackupContents, BackupDestination, BackupFailure, BackupTarget, OffsiteImages, SavedBackup, SavedImage,
@@ -58,6 +58,7 @@ pub use deployments::excuse::{DETECTION_TIME, Excuse, MAX_EXCUSE_TIME};
 pub use deployments::finding::{Conclusion, Finding, format_percent};
 pub use deployments::incidents::Incidents;
 pub use deployments::instance::{DesiredState, Endpoint, Exit, Instance, InstanceGroup, ObservedState};
+pub use deployments::order::{DeploymentOrder, Turn};
 pub use deployments::origin::Origin;
 pub use deployments::reason::{Decision, InstanceDecisions, Reason};
 pub use deployments::smoke_test::{SmokeTest, SmokeTestResult, SmokeTestRun};

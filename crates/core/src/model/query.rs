@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use super::cluster::name_hash;
 use super::{
-    Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, Environment, EnvironmentGroup,
-    EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase, ProcessFailures, ProcessSpec,
-    Project, ProjectId, Release, ReleaseId, RotatedSecrets, RuntimeKind, Spec, Verdict,
+    Artifact, ClusterState, Deployment, DeploymentGroup, DeploymentId, DeploymentKind, Environment,
+    EnvironmentGroup, EnvironmentId, Instance, InstanceGroup, Node, NodeId, NodeStatus, Phase,
+    ProcessFailures, ProcessSpec, Project, ProjectId, Release, ReleaseId, RotatedSecrets, RuntimeKind, Spec,
+    Verdict,
 };
 use crate::version::LogFormat;
 use crate::workload::Workload;
@@ -31,6 +32,11 @@ impl Node {
 }
 
 impl Environment {
+    /// Returns the environment for which the keys of this one's builds are derived.
+    pub(crate) fn key_owner(&self) -> EnvironmentId {
+        self.has_keys_of.unwrap_or(self.id)
+    }
+
     /// Returns the releases that may replace the current one if it fails its probation.
     pub(crate) fn alternatives(&self) -> impl Iterator<Item = ReleaseId> {
         self.probation.iter().flat_map(|probation| probation.alternatives.iter().copied())
@@ -255,6 +261,21 @@ impl ClusterState {
         let deployments = self.deployments_of(release.environment).filter(|d| d.phase.is_terminal());
         let matches = deployments.filter(|d| d.to == release.id || Some(d.to) == release.copy_of);
         matches.min_by_key(|d| !d.took_effect())
+    }
+
+    /// Returns the release that was chosen, if a rollback has made `release` as a copy of it.
+    #[must_use]
+    pub fn chosen_release(&self, release: ReleaseId) -> Option<ReleaseId> {
+        let original = |id: &ReleaseId| {
+            let copy = self.releases.get(id)?;
+            let made_by = self.deployments_of(copy.environment).filter(|d| d.to == *id && d.runs_copy).last();
+            let chosen = made_by.and_then(|d| match d.kind {
+                DeploymentKind::Rollback { target } => Some(self.deployments.get(&target)?.to),
+                DeploymentKind::Deploy => None,
+            });
+            copy.copy_of.or(chosen).filter(|original| original < id)
+        };
+        std::iter::successors(original(&release), original).last()
     }
 
     /// Returns a node's name, or its ID if the node is unknown.

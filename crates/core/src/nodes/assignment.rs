@@ -82,6 +82,8 @@ pub struct BuildTask {
     pub secrets: Variables,
     /// Cache scope. Only builds in the same scope share cache mounts and the results of `RUN` steps.
     pub cache_scope: String,
+    /// Builds in the same scope get the same derived keys.
+    pub key_scope: String,
     pub is_preview: bool,
     /// Input of the build. For [`Source::Build`], the build context is listed in [`Assignment::artifacts`].
     pub source: Source,

@@ -43,7 +43,7 @@ pub(super) fn schedule_wakeups(deployment: &Deployment, now: Millis, plan: &mut 
 }
 
 /// Returns the deadline of a deployment that is building. A queued build has no deadline, because the
-/// deadlines of the builds ahead of it already bound its wait.
+/// deadlines of the builds ahead of it already bound its wait. Neither has a finished build that waits for other services.
 pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<Millis> {
     // Stay in the queue while an earlier build is still assigned to a node, even if no node is usable now.
     // That node's container engine may only be restarting.
@@ -55,7 +55,8 @@ pub(super) fn deadline(state: &ClusterState, deployment: &Deployment) -> Option<
                 .any(|node| competing_builds(state, *node, deployment).any(|other| other.id < deployment.id))
     };
     let is_in_queue = needs_builder(state, deployment) && expects_node();
-    deployment.deadline.filter(|_| !is_in_queue)
+    let awaits_turn = deployment.order.is_some() && state.can_start(deployment.to);
+    deployment.deadline.filter(|_| !is_in_queue && !awaits_turn)
 }
 
 /// Returns the oldest build that occupies a node which the deployment could use.

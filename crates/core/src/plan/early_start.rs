@@ -31,6 +31,7 @@ impl<'a> EarlyStart<'a> {
     ) -> Option<Self> {
         if deployment.phase != Phase::Building
             || deployment.paused_by.is_some()
+            || deployment.order.is_some()
             || !environment.status.is_active()
         {
             return None;

@@ -37,6 +37,7 @@ use crate::model::{
 };
 use crate::nodes::drain::display_name;
 use crate::panics;
+use crate::rollout::order::REQUEST_TIMEOUT;
 use crate::waits::Wait;
 use active::PlanScope;
 use converge::converge;
@@ -160,6 +161,11 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     }
     plan_expiry(state, environment, now, plan);
     stop_finished_instances(state, environment, now, plan);
+    if let Some(queued) = state.queued_deployment(environment.id).filter(|d| d.awaits_requests())
+        && plan.check_due(now, queued.created_at.saturating_add(REQUEST_TIMEOUT))
+    {
+        plan.actions.push(Action::End { deployment: queued.id, phase: Phase::Cancelled });
+    }
     waits::add_waits(state, environment, now, plan);
     if crate::volumes::is_held(state, environment.id) {
         return volumes::stop_instances(state, environment, plan);
@@ -178,7 +184,7 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
             actions => plan.actions.extend(actions),
         }
     } else if let Some(queued) =
-        state.queued_deployment(environment.id).filter(|d| !takeover::awaits_command(state, d))
+        state.queued_deployment(environment.id).filter(|d| takeover::may_begin(state, d))
     {
         plan.actions.push(Action::Begin { deployment: queued.id });
     } else {

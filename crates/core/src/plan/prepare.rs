@@ -5,11 +5,11 @@ use super::{Plan, builders, placement, receipt, rollback};
 use crate::command::Action;
 use crate::databases::migrations;
 use crate::model::{
-    Cause, ClusterState, Deployment, Environment, Instance, Millis, Node, NodeId, NodeStatus, Phase, Release,
-    Source,
+    Artifact, Cause, ClusterState, Deployment, Environment, Instance, Millis, NodeId, NodeStatus, Phase,
+    Release, Source,
 };
 use crate::nodes::retained::ARTIFACT_REPLICAS;
-use crate::rollout::schema;
+use crate::rollout::{order, schema};
 
 /// Advances a deployment that is building its image or running its release command.
 pub(super) fn plan_preparation(
@@ -24,6 +24,9 @@ pub(super) fn plan_preparation(
     }
     let Some(release) = state.releases.get(&deployment.to) else { return };
     let action = if deployment.phase == Phase::Building {
+        if let Some(deadline) = deployment.deadline.filter(|_| deployment.order.is_some()) {
+            plan.check_due(now, deadline);
+        }
         if deployment.builder.is_none() {
             builders::schedule_wakeups(deployment, now, plan);
         }
@@ -32,7 +35,8 @@ pub(super) fn plan_preparation(
         plan_release_command(state, environment, deployment, release, now, plan)
     };
     let is_phase_done = matches!(action, Some(Action::Proceed { .. }));
-    plan.actions.extend(action.filter(|_| !is_phase_done || deployment.paused_by.is_none()));
+    let may_proceed = || deployment.paused_by.is_none() && order::blocker(state, deployment).is_none();
+    plan.actions.extend(action.filter(|_| !is_phase_done || may_proceed()));
 }
 
 /// Builds the image once, then waits until it has enough copies to survive the loss of one node.
@@ -56,21 +60,26 @@ fn plan_build(
             .is_some_and(|n| n.status == NodeStatus::Up && !(n.facts.problem.is_some() && can_move()))
     };
     if let Some(image) = &release.artifact {
-        let has_image = |n: &&Node| n.artifacts.contains(&image.digest);
-        // Copies on draining nodes do not count, because those nodes are about to leave service.
-        if state.non_draining_nodes().filter(has_image).count()
-            >= ARTIFACT_REPLICAS.min(state.non_draining_nodes().count()).max(1)
-        {
+        if is_copied(state, image) {
             return Some(Action::Proceed { deployment: deployment.id });
         }
-        if state.up_nodes().any(|n| has_image(&n)) {
-            return None;
+        if state.can_start(release.id) {
+            // The wait for other services can outlast the deadline. A copy that is lost meanwhile must not stop the rest.
+            let has_waited = deployment.order.is_some() && deployment.deadline.is_none_or(|end| now >= end);
+            return has_waited.then_some(Action::Proceed { deployment: deployment.id });
         }
         // The only node that had the image is lost, so rebuild the image.
     } else if deployment.builder.is_some_and(can_build) {
         return None;
     }
     Some(Action::Build { deployment: deployment.id, node: builders::pick_builder(state, deployment, now)? })
+}
+
+/// Whether an image has enough copies. Those on draining nodes do not count, because those nodes are about to leave
+/// service.
+fn is_copied(state: &ClusterState, image: &Artifact) -> bool {
+    let copies = state.non_draining_nodes().filter(|node| node.artifacts.contains(&image.digest)).count();
+    copies >= ARTIFACT_REPLICAS.min(state.non_draining_nodes().count()).max(1)
 }
 
 /// Starts the release command once, and advances the deployment when the command succeeds. A failed command

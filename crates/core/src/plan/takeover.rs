@@ -7,6 +7,7 @@ use super::{rollback, target, watch};
 use crate::command::Action;
 use crate::databases::is_alive;
 use crate::model::{Cause, ClusterState, Deployment, Environment, Instance, Millis, Phase, RELEASE_PROCESS};
+use crate::rollout::order;
 
 /// Returns the actions that end the active deployment and start the queued one. Returns no actions if the
 /// queued deployment must keep waiting.
@@ -24,7 +25,7 @@ pub(super) fn plan_takeover(
     {
         return Vec::new();
     }
-    if awaits_command(state, queued_deployment) {
+    if !may_begin(state, queued_deployment) {
         return Vec::new();
     }
     let end = |phase| Action::End { deployment: deployment.id, phase };
@@ -52,9 +53,14 @@ pub(super) fn plan_takeover(
     }
 }
 
+/// Whether nothing but the active deployment keeps a queued one from beginning.
+pub(super) fn may_begin(state: &ClusterState, queued: &Deployment) -> bool {
+    !awaits_command(state, queued) && order::idle_for(state, queued).is_none()
+}
+
 /// Whether a queued deployment must wait because it has a release command, and an earlier release command has
 /// not exited yet.
-pub(super) fn awaits_command(state: &ClusterState, queued: &Deployment) -> bool {
+fn awaits_command(state: &ClusterState, queued: &Deployment) -> bool {
     !queued.is_rollback()
         && state.releases.get(&queued.to).is_some_and(|release| release.spec.release.is_some())
         && state.instances_in(queued.environment).any(|i| i.process == RELEASE_PROCESS && is_alive(i))

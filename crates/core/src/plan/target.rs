@@ -260,6 +260,7 @@ pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause
         | Cause::SmokeTest { .. }
         | Cause::ReleaseCommand { .. }
         | Cause::Unserved { .. }
+        | Cause::OtherService { .. }
         | Cause::Cancelled { .. } => return None,
     })
 }

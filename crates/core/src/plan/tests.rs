@@ -168,6 +168,8 @@ fn deploy_command_in(project: &str, environment: &str, source: Source, spec: Spe
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }

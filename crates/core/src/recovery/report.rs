@@ -237,9 +237,10 @@ fn of_need(
     let removed = || Progress::Working("waiting for something that was just removed".to_owned());
     let (awaited, progress) = match need {
         Need::Image => {
-            let rollback = state.rollback_targets(environment).next().map(|id| {
-                format!(", or run an earlier release with `temps deployments rollback {flags} --to {}`", id.0)
-            });
+            let rollback = state
+                .rollback_targets(environment)
+                .next()
+                .map(|id| format!(", or run an earlier release with `temps rollback {flags} --to {}`", id.0));
             return Progress::Blocked(format!(
                 "its image is not in the backups; deploy it from its source with `temps deploy {flags}`{}",
                 rollback.unwrap_or_default()

@@ -13,6 +13,8 @@ pub struct Comparison {
     pub to: Release,
     /// The deployment that a rollback returns to.
     pub target: Option<DeploymentId>,
+    /// The deployment whose image or bundle is taken, and the name of its environment if it is still stored.
+    pub build_of: Option<(DeploymentId, Option<String>)>,
     /// The changed variables, secrets and files. Their values are never shown.
     pub values: Vec<(String, ValueChange)>,
     /// What goes away, such as "the process worker".
@@ -52,7 +54,16 @@ impl Comparison {
             DeploymentKind::Rollback { target } => Some(target),
             DeploymentKind::Deploy => None,
         };
-        Some(Self::new(state, state.release(from), state.releases.get(&deployment.to)?, target))
+        let mut comparison =
+            Self::new(state, state.release(from), state.releases.get(&deployment.to)?, target);
+        comparison.take_build(state, deployment.build_of);
+        Some(comparison)
+    }
+
+    pub(super) fn take_build(&mut self, state: &ClusterState, build_of: Option<DeploymentId>) {
+        let environment =
+            |id| Some(state.environments.get(&state.deployments.get(&id)?.environment)?.name.clone());
+        self.build_of = build_of.map(|id| (id, environment(id)));
     }
 
     pub(super) fn new(
@@ -76,6 +87,7 @@ impl Comparison {
             from: from.cloned(),
             to: to.clone(),
             target,
+            build_of: None,
             values: changed_values(from, to),
             removed: from.map_or_else(Vec::new, |from| removed(&from.spec, &to.spec)),
             kept,

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use super::{Request, newest_release};
 use crate::command::{Basis, Command, Rejection};
-use crate::model::{ClusterState, Commit, Millis, Origin, Release, RouteRules, Source, Spec};
+use crate::model::{
+    ClusterState, Commit, DeploymentId, Millis, Origin, Release, RouteRules, Source, Spec, Turn,
+};
 use crate::names::{self, Declared};
 
 #[derive(Clone, Debug, Default)]
@@ -23,6 +25,9 @@ pub struct Deploy {
     pub supersede: bool,
     pub no_rollback: bool,
     pub upload_time: Option<Millis>,
+    /// The deployment whose image or bundle is taken. `source` is the source of its release.
+    pub build_of: Option<DeploymentId>,
+    pub turn: Option<Turn>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -74,7 +79,14 @@ impl Deploy {
             process.ok_or(Rejection::Invalid { reason })?.port = Some(port);
         }
         let kept = previous.map(|release| &release.spec);
-        spec.origin = self.origin().cloned().map(Box::new).or_else(|| kept?.origin.clone());
+        let kept_origin = || {
+            // Only a release of version 0.17 or one with settings from the API has no origin.
+            let is_plain = matches!(self.settings, GivenSettings::Nothing | GivenSettings::Defaults(_));
+            let Some(kept) = kept else { return is_plain.then(Origin::default) };
+            let origin = kept.origin.as_deref()?.clone();
+            Some(Origin { watched_files: origin.watched_files.filter(|_| self.source.is_none()), ..origin })
+        };
+        spec.origin = self.origin().cloned().or_else(kept_origin).map(Box::new);
         spec.commit = match self.source {
             Some(_) => self.commit.clone().or_else(|| self.given_spec()?.commit.clone()),
             None => kept.and_then(|spec| spec.commit.clone()),
@@ -92,9 +104,29 @@ impl Deploy {
             spec,
             supersede: self.supersede,
             upload_time: self.upload_time,
+            build_of: self.build_of,
+            turn: self.turn.clone(),
             no_rollback: self.no_rollback,
             basis,
         })
+    }
+
+    /// Returns the request with the files of `release`, if it is one of several services and has changed none of the
+    /// files that it watches.
+    pub(super) fn with_files_of(&self, release: &Release) -> Option<Self> {
+        let watched = self
+            .origin()?
+            .watched_files
+            .as_ref()
+            .filter(|_| self.turn.is_some() && self.build_of.is_none())?;
+        let known = release.spec.origin.as_ref()?.watched_files.as_ref();
+        let files = release.source.uploaded_artifact().filter(|_| known == Some(watched))?;
+        let mut deploy = self.clone();
+        match deploy.source.as_mut()? {
+            Source::Bundle { bundle: own } | Source::Build { context: own, .. } => own.clone_from(files),
+            Source::Image { .. } => return None,
+        }
+        (self.source.as_ref()?.runtime() == release.source.runtime()).then_some(deploy)
     }
 
     /// Returns the origin of the directory that supplies the code or the settings, if there is one.

@@ -32,7 +32,7 @@ impl Harm {
         (!texts.is_empty()).then(|| format!("nothing was changed. {}", texts.join(" ")))
     }
 
-    fn new((name, text): Finding, accepted: &BTreeSet<String>) -> Self {
+    pub(super) fn new((name, text): Finding, accepted: &BTreeSet<String>) -> Self {
         Self { is_accepted: accepted.contains(&name), name, text }
     }
 }
@@ -82,7 +82,7 @@ pub(super) struct Change<'a> {
 }
 
 /// A harm's name and text.
-type Finding = (String, String);
+pub(super) type Finding = (String, String);
 
 impl Change<'_> {
     pub(super) fn harms(&self) -> Vec<Harm> {

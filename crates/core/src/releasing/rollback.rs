@@ -21,7 +21,7 @@ pub(super) fn default_target(
     if older_target.is_none() && next_older_target_with(state, env, RotatedSecrets::Restore).is_some() {
         return Err(invalid(format!(
             "the earlier releases of {project} {environment} differ only in secrets that have been rotated, which a rollback keeps. \
-             To restore their earlier values, run: temps deployments rollback -p {project} -e {environment} --restore-secrets"
+             To restore their earlier values, run: temps rollback -p {project} -e {environment} --restore-secrets"
         )));
     }
     // Report "already runs the oldest retained release" only if no deployment is active. An active deployment
@@ -29,7 +29,7 @@ pub(super) fn default_target(
     match state.rollback_targets(env).next().filter(|_| state.active_deployment(env.id).is_none()) {
         Some(newer_target) if older_target.is_none() => Err(invalid(format!(
             "{project} {environment} already runs the oldest retained release. Deployment {newer_target} has a newer release; to return to it, run: \
-             temps deployments rollback -p {project} -e {environment} --to {}",
+             temps rollback -p {project} -e {environment} --to {}",
             newer_target.0
         ))),
         _ => Ok(older_target),

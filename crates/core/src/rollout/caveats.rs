@@ -163,7 +163,12 @@ fn release_command_caveat(deployment: &Deployment) -> Option<String> {
     }
     let is_unfinished = matches!(
         deployment.cause.as_deref(),
-        Some(Cause::ReleaseCommand { .. } | Cause::Migration { .. } | Cause::Cancelled { .. })
+        Some(
+            Cause::ReleaseCommand { .. }
+                | Cause::Migration { .. }
+                | Cause::OtherService { .. }
+                | Cause::Cancelled { .. }
+        )
     ) && (deployment.progress.is_empty() || deployment.contracts_schema);
     let is_guarded = deployment.migration.as_ref().is_some_and(|checks| !checks.databases.is_empty());
     let effect = match is_unfinished {

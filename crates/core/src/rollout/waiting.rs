@@ -20,8 +20,7 @@ pub fn wait_message(state: &ClusterState, deployment: &Deployment, now: Millis) 
         status +=
             &format!(" (at most {} left)", text::duration(max_remaining_time(state, active_deployment, now)));
     }
-    let id = active_deployment.id;
-    Some(format!("Waiting for {id}, which {status}. To skip the wait: temps deployments cancel {}", id.0))
+    Some(format!("Waiting for {}, which {status}.", active_deployment.id))
 }
 
 /// Describes what a deployment is doing, as a phrase that completes "the deployment, which ...".

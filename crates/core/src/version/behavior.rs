@@ -315,5 +315,7 @@ questions! {
         postpones_verdicts,
         /// The state records the paths that a deployment has broken, and the instances near their memory limit.
         records_early_warnings,
+        /// The build of a database's image is not announced as a deployment.
+        hides_database_deployments,
     }
 }

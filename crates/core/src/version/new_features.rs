@@ -3,11 +3,11 @@
 //! The log schema test reports each new command, field or variant, which must then be added here.
 
 use crate::command::{
-    Access, Action, BackupCommand, Command, DatabaseRequest, DatabaseStep, Lifecycle, Observation,
-    ProblemCommand, VolumeCommand,
+    Access, Action, BackupCommand, CodeSignIn, Command, DatabaseRequest, DatabaseStep, Lifecycle,
+    Observation, ProblemCommand, SecondFactorCommand, VolumeCommand,
 };
 use crate::databases::IN_CLUSTER;
-use crate::model::{ClusterState, Source, Spec};
+use crate::model::{ClusterState, SessionKind, Source, Spec};
 
 /// Names a setting of a release that version 0.17 would ignore.
 #[must_use]
@@ -31,11 +31,20 @@ pub(super) fn is_required(state: &ClusterState, command: &Command) -> bool {
         | Command::Problems(ProblemCommand::BrokenPaths { .. } | ProblemCommand::NearMemoryLimit { .. })
         | Command::Access(Access::ChangePassword { .. })
         | Command::Volumes(VolumeCommand::Adopt { environment: Some(_), .. }) => true,
-        Command::Deploy { source, spec, .. } => {
+        Command::Access(
+            Access::SignIn { kind, .. }
+            | Access::SecondFactor(
+                SecondFactorCommand::SignIn(CodeSignIn { kind, .. })
+                | SecondFactorCommand::Enrol { sign_in: CodeSignIn { kind, .. }, .. },
+            ),
+        ) => *kind == SessionKind::Cli,
+        Command::Deploy { source, spec, build_of, turn, .. } => {
             new_feature(source, spec).is_some()
+                || build_of.is_some()
+                || turn.is_some()
                 || spec.routes.public.is_some()
                 || spec.origin.is_some()
-                || spec.commit.as_ref().is_some_and(|c| c.time.is_some() || !c.ancestors.is_empty())
+                || spec.commit.as_ref().is_some_and(|c| *c != c.clone().without_order())
         }
         Command::Plan { actions, .. } => actions.iter().any(is_new_action),
         Command::Report { observations, .. } => observations

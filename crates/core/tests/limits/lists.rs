@@ -51,6 +51,9 @@ pub(crate) const LISTS: &[List] = &[
         (0..n).map(|n| format!("fd00::{:x}:{:x}", n >> 8, n & 255)).collect()
     }),
     ("deploy.spec.commit.ancestors", 16, |n| (0..n).map(|n| format!("{n:012x}")).collect()),
+    ("deploy.spec.commit.unchanged_in", 100, |n| (0..n).map(|n| format!("{n:012x}")).collect()),
+    ("deploy.spec.origin.derived_arguments", 200, |n| list(n, "D#")),
+    ("deploy.turn.after", 49, |n| (1_000..1_000 + n).collect()),
     ("deploy.spec.variables", 2_000, |n| map(n, "V#", "v".repeat(200))),
     ("deploy.spec.derived_variables", 200, |n| map(n, "D#", "${TEMPS_URL}")),
     ("deploy.spec.secrets", 2_000, |n| list(n, "S#")),

@@ -1,6 +1,7 @@
 //! What single requests keep, refuse and report.
 
 mod builds;
+mod services;
 mod values;
 
 use temps_core::command::{Command, Lifecycle, Rejection, Resource};

@@ -183,6 +183,13 @@ impl Screen {
         self.read_answer()
     }
 
+    /// Reads the next line of stdin, without its line ending.
+    pub fn read_line(&mut self) -> io::Result<String> {
+        let mut line = String::new();
+        self.input.read_line(&mut line)?;
+        Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    }
+
     /// Prompts for a line of input, without echo.
     pub fn prompt_for_secret(&mut self, label: &str) -> Result<String, Failure> {
         Ok(String::from_utf8_lossy(&self.read_hidden(label, Until::EndOfLine)?).into_owned())

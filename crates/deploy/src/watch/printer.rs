@@ -102,7 +102,9 @@ impl ProgressPrinter {
         self.last_output_at.max(self.waits.1).elapsed() >= WAITS_INTERVAL
     }
 
-    pub(super) fn set_waits(&mut self, waits: Vec<Wait>) {
+    /// Of ordinary progress, only what is waited for is shown. `temps status` has the deadline and the way out.
+    pub(super) fn set_waits(&mut self, mut waits: Vec<Wait>) {
+        waits.iter_mut().filter(|wait| !wait.problem).for_each(|wait| wait.lines.truncate(1));
         self.waits = (waits, Instant::now());
     }
 

@@ -370,7 +370,7 @@ fn display_name(reference: &str) -> &str {
 }
 
 fn rollback_hint(project: &str, environment: &str) -> String {
-    format!("to go back, run `temps deployments rollback -p {project} -e {environment} --to COMMIT`")
+    format!("to go back, run `temps rollback -p {project} -e {environment} --to COMMIT`")
 }
 
 /// Returns the pushed commits that are not ancestors of other pushed commits.

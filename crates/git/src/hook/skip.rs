@@ -63,6 +63,7 @@ impl Hook {
                     "write the paths from the top of the repository, such as \"apps/shop\" or \"**/*.js\"",
                 ));
         }
+        self.deployer.note_skipped(&self.request.project, environment, &commit.hash).await;
         let since = short_hash(&history[position].commit);
         Ok(Some(format!("nothing in the watched paths ({paths}) changed since {since}")))
     }

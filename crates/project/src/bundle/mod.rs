@@ -56,6 +56,8 @@ pub struct Bundle {
     pub bytes: u64,
     /// Number of files in the archive.
     pub files: usize,
+    /// A digest of the files that [`PackPlan::watching`] selects, and of the Dockerfile. `None` if a pattern selects none.
+    pub watched_files: Option<String>,
     pub git_ignored: GitIgnored,
     /// The files that were left out because they contain a key or token of Temps.
     pub credentials: Vec<(PathBuf, Credential)>,

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::BundleError;
 use super::contents;
+use super::plan::PackPlan;
 use super::progress::ProgressCounter;
 use super::walk::{Entry, EntryKind, is_not_found};
 use crate::Directory;
@@ -21,16 +22,35 @@ const MIN_MTIME: u64 = 1_000_000_000;
 const MTIME_RANGE: u64 = 1 << 28;
 const CHUNK_BYTES: usize = 128 << 10;
 
-/// Returns the mtime for all entries, in Unix seconds. Passes each file and its first bytes to `inspect`, which
-/// saves reading small files once more.
+/// Hashes all entries, and separately those that are watched.
+#[derive(Default)]
+struct Hashers {
+    all: Sha256,
+    watched: Sha256,
+    is_watching: bool,
+}
+
+impl Hashers {
+    fn update(&mut self, bytes: impl AsRef<[u8]>) {
+        self.all.update(&bytes);
+        if self.is_watching {
+            self.watched.update(&bytes);
+        }
+    }
+}
+
+/// Returns the mtime for all entries, in Unix seconds, and [`super::Bundle::watched_files`]. Passes each file and its
+/// first bytes to `inspect`, which saves reading small files once more.
 pub(super) fn from_contents(
-    root: &Directory,
+    (root, plan): (&Directory, &PackPlan),
     entries: &[Entry],
     counter: &mut ProgressCounter<'_, '_>,
     mut inspect: impl FnMut(&Entry, &[u8]),
-) -> Result<u64, BundleError> {
-    let (mut hasher, mut chunk) = (Sha256::new(), Vec::with_capacity(CHUNK_BYTES));
+) -> Result<(u64, Option<String>), BundleError> {
+    let (mut hasher, mut chunk) = (Hashers::default(), Vec::with_capacity(CHUNK_BYTES));
+    let watch_filter = plan.watch_filter(entries);
     for entry in entries {
+        hasher.is_watching = watch_filter.as_ref().is_some_and(|is_watched| is_watched(entry));
         let path = entry.path.as_os_str().as_encoded_bytes();
         hasher.update((path.len() as u64).to_be_bytes());
         hasher.update(path);
@@ -65,9 +85,9 @@ pub(super) fn from_contents(
             }
         }
     }
-    let digest = hasher.finalize();
+    let digest = hasher.all.finalize();
     let prefix = u64::from_be_bytes(digest[..8].try_into().expect("a digest is longer than eight bytes"));
-    Ok(MIN_MTIME + prefix % MTIME_RANGE)
+    Ok((MIN_MTIME + prefix % MTIME_RANGE, watch_filter.map(|_| hex::encode(hasher.watched.finalize()))))
 }
 
 /// Replaces `chunk` with the next bytes of the file. It is left empty at the end.

@@ -64,16 +64,16 @@ fn pack_once(
     let mut credentials = BTreeMap::new();
     let mut counter = ProgressCounter { bytes_read: 0, total: 0, progress };
     // The mtime must not depend on a file that is left out, so it is computed again if one is found.
-    let mtime = loop {
+    let (mtime, watched_files) = loop {
         (counter.bytes_read, counter.total) = (0, entries.iter().map(entry_size).sum::<u64>() * 2);
         let known_count = credentials.len();
-        let mtime = mtime::from_contents(root, &entries, &mut counter, |entry, contents| {
+        let summary = mtime::from_contents((root, plan), &entries, &mut counter, |entry, contents| {
             if entry_size(entry) <= credentials::MAX_FILE_BYTES {
                 credentials.extend(Credential::find(contents).map(|found| (entry.path.clone(), found)));
             }
         })?;
         if credentials.len() == known_count {
-            break mtime;
+            break summary;
         }
         entries.retain(|entry| !credentials.contains_key(&entry.path));
     };
@@ -97,6 +97,7 @@ fn pack_once(
         digest: hex::encode(writer.hasher.finalize()),
         bytes: writer.bytes_written,
         files: file_count,
+        watched_files,
         git_ignored,
         credentials: credentials.into_iter().collect(),
     })

@@ -9,7 +9,8 @@ use super::gitignore::GitIgnore;
 use super::left_out::GitIgnored;
 use super::patterns::PathKind;
 use super::tempsignore::{self, TempsIgnore};
-use super::{BundleError, EntryKind};
+use super::{BundleError, Entry, EntryKind};
+use crate::file::PathFilter;
 use crate::{Directory, text_file};
 
 const MAX_IGNORE_FILE_BYTES: u64 = 1 << 20;
@@ -27,6 +28,8 @@ pub struct PackPlan {
     default_excludes: String,
     /// Generated files and their contents. They replace existing files at the same path.
     generated_files: Vec<(PathBuf, Vec<u8>)>,
+    /// The path of the root in its repository, and `[push] paths`.
+    watched: Option<(String, Vec<String>)>,
 }
 
 impl PackPlan {
@@ -56,6 +59,39 @@ impl PackPlan {
     pub(crate) fn naming(mut self, paths: impl IntoIterator<Item = String>) -> Self {
         self.named_paths.extend(paths);
         self
+    }
+
+    /// Makes the bundle have a digest of the files that `patterns` select. `root` is the path of the packed directory
+    /// in its repository.
+    #[must_use]
+    pub fn watching(self, root: String, patterns: &[String]) -> Self {
+        Self { watched: (!patterns.is_empty()).then(|| (root, patterns.to_vec())), ..self }
+    }
+
+    /// Returns the test for watched entries. Returns `None` if a pattern selects nothing, because it may have a typo
+    /// that would hide every change.
+    pub(super) fn watch_filter(&self, entries: &[Entry]) -> Option<impl Fn(&Entry) -> bool> {
+        let (root, patterns) = self.watched.as_ref()?;
+        let selects = move |filter: &PathFilter, entry: &Entry| {
+            entry.kind != EntryKind::Directory
+                && filter.matches(&Path::new(root).join(&entry.path).to_string_lossy())
+        };
+        let selects_any = |filter: &PathFilter| {
+            entries.iter().any(|entry| selects(filter, entry) && !self.is_recipe(entry))
+        };
+        let mut selections = patterns.iter().filter(|pattern| !pattern.starts_with('!'));
+        let filter = PathFilter::new(patterns);
+        let is_sound = selects_any(&filter)
+            && selections.all(|pattern| {
+                let single = PathFilter::new(std::slice::from_ref(pattern));
+                entries.iter().any(|entry| selects(&single, entry))
+            });
+        is_sound.then_some(move |entry: &Entry| selects(&filter, entry) || self.is_recipe(entry))
+    }
+
+    /// Whether an entry says how to build, and so counts as watched whatever the patterns select.
+    fn is_recipe(&self, entry: &Entry) -> bool {
+        matches!(entry.kind, EntryKind::Generated(_)) || self.required_files.contains(&entry.path)
     }
 
     /// Makes the bundle contain `text` at `path`, instead of the file on disk.

@@ -352,3 +352,22 @@ fn reports_progress_to_completion() {
     assert!(matches!(error, BundleError::Cancelled));
     assert_eq!(reports.into_iter().collect::<Vec<_>>(), [(5, 16), (8, 16), (13, 16), (16, 16)]);
 }
+
+#[test]
+fn digest_of_watched_files_ignores_the_others() {
+    let digest = |changed: (&str, &str), pattern: &str| {
+        let root = project_dir(&[("api/app.py", "1"), ("web/app.py", "1"), ("shared/a", ""), changed]);
+        pack_with(
+            root.path(),
+            &PackPlan::bundle().watching("apps".to_owned(), &[pattern, "apps/shared"].map(str::to_owned)),
+        )
+        .watched_files
+    };
+    let original = digest(("api/app.py", "1"), "apps/api");
+    assert!(original.is_some());
+    assert_eq!(digest(("web/app.py", "2"), "apps/api"), original);
+    assert_ne!(digest(("api/app.py", "2"), "apps/api"), original);
+    assert_ne!(digest(("api/new.py", ""), "apps/api"), original);
+    // A pattern with a typo must not make every change look irrelevant.
+    assert_eq!(digest(("api/app.py", "1"), "apps/apu"), None);
+}

@@ -14,6 +14,7 @@ mod changes;
 mod container;
 mod entry;
 mod jobs;
+mod other_environment;
 mod placement;
 mod preview;
 mod problem;
@@ -35,7 +36,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use temps_core::model::Spec;
+use temps_core::model::{Origin, Redacted, Spec};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -47,6 +48,7 @@ pub use build::{BuildRules, Builder, DOCKERFILE, Language};
 pub use build_steps::BuildSteps;
 pub use changes::{ChangedSetting, changed_settings};
 pub use container::read_files;
+pub use other_environment::for_other_environment;
 pub use preview::PreviewSettings;
 pub use problem::{FileError, Problem};
 pub use push::{PathFilter, PushRules};
@@ -176,6 +178,13 @@ pub fn parse(text: &str, environment: &str) -> Result<ProjectFile, Vec<Problem>>
     }
     problems.sort_by_key(Problem::sort_key);
     Err(problems)
+}
+
+/// Returns the text of `temps.toml` if a release can store it.
+#[must_use]
+pub fn text_to_store(directory: &Directory) -> Option<Redacted> {
+    let text = text_file::read_from_dir(directory, NAME, MAX_BYTES).ok()?;
+    (text.len() <= Origin::MAX_FILE_BYTES).then_some(Redacted(text))
 }
 
 /// Reads just the project name, without validating the rest of the file.

@@ -19,9 +19,10 @@ const RAILS: [(&str, &str); 2] =
     [("Gemfile", "gem \"rails\"\ngem \"propshaft\""), ("config/application.rb", "")];
 
 fn origin_of(files: Files<'_>) -> Origin {
-    let mut origin = Origin::default();
-    plan_build(create_project(files).path()).describe_in(&mut origin, &ProjectFile::default().build);
-    origin
+    let mut file = ProjectFile::default();
+    file.spec.origin = Some(Box::default());
+    plan_build(create_project(files).path()).describe_in(&mut file);
+    *file.spec.origin.unwrap()
 }
 
 #[test]

@@ -21,6 +21,8 @@ pub(super) fn deploy((project, source): (&str, &str)) -> Command {
         spec: Spec { processes: [("web".to_owned(), web)].into(), ..Spec::default() },
         supersede: true,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }

@@ -38,6 +38,7 @@ fn build_task(context: &str) -> BuildTask {
     BuildTask {
         secrets: Default::default(),
         cache_scope: String::new(),
+        key_scope: String::new(),
         is_preview: false,
         release: ReleaseId(1),
         project: "shop".to_owned(),

@@ -1,15 +1,13 @@
 //! The user's own account: the password, the second factor, and signing out.
 
 use askama::Template;
-use temps_core::model::User;
+use temps_core::model::{SessionKind, User};
 use tonic::{Code, Status};
 
 use super::second_factor::{app_code_field, challenge_page};
-use super::sign_in::{
-    SIGN_IN_PATH, SIGN_OUT_PENDING_QUERY, confirmed_password, new_password_field, record_failure,
-};
+use super::sign_in::{SIGN_IN_PATH, SIGN_OUT_PENDING_QUERY, confirmed_password, new_password_field};
 use crate::auth::second_factor::Challenge;
-use crate::auth::sessions::{change_password, check_password, verify_password};
+use crate::auth::sessions::{change_password, check_password, record_failure, verify_password};
 use crate::auth::sign_out::sign_out;
 use crate::dashboard::forms::{
     Action, Answer, Button, Done, Field, FormContext, Notice, Refusal, Secret, Verbatim, form,
@@ -26,11 +24,22 @@ pub(super) const ACCOUNT_PATH: &str = "/account";
 struct AccountPage {
     layout: Layout,
     has_second_factor: bool,
+    /// The command that logs the CLI in to this account.
+    login_command: String,
 }
 
 pub(super) async fn account_page(session: Session) -> PageResult {
     let has_second_factor = has_second_factor(&session);
-    render(&AccountPage { layout: Layout::new(&session, ACCOUNT_PATH).await, has_second_factor })
+    let (context, state) = (&session.context, session.context.ledger.state());
+    // The browser may have reached the dashboard through a proxy, so its address is not the one for the CLI.
+    let node = state.nodes.get(&context.ledger.node()).map_or("MACHINE:7400", |node| &node.control_addr);
+    let login_command =
+        format!("temps login {node} --user {} --fingerprint={}", session.caller.name(), context.newest_ca()?);
+    render(&AccountPage {
+        layout: Layout::new(&session, ACCOUNT_PATH).await,
+        has_second_factor,
+        login_command,
+    })
 }
 
 form! {
@@ -48,8 +57,14 @@ impl Action for ChangePassword {
         let new_password = confirmed_password(self.new_password, &self.again)?;
         check_password(session.caller.name(), &new_password)?;
         let user = verify_credentials(session, self.password, self.code, "changing a password").await?;
-        let secret =
-            change_password(&session.context, &user, &new_password, session.caller.client_ip).await?;
+        let secret = change_password(
+            &session.context,
+            &user,
+            &new_password,
+            session.caller.client_ip,
+            SessionKind::Browser,
+        )
+        .await?;
         let text = "Your password was changed, and your other sessions were ended.";
         let next = Notice::url(&session.with_secret(&secret), ACCOUNT_PATH, text)?;
         Ok(Done::Page(sign_in_response(&secret, &next)))
@@ -119,7 +134,9 @@ async fn verify_credentials(
             // Checking the code also creates a session. That is harmless, because the session is never sent
             // to a client, and a new password or a new app ends it.
             let code = code.map(|Secret(code)| code).unwrap_or_default();
-            Challenge::for_sign_in(context, &user).answer(context, &code, address).await?;
+            Challenge::for_sign_in(context, &user)
+                .answer(context, &code, address, SessionKind::Browser)
+                .await?;
         }
         ApiResult::Ok(user)
     };

@@ -6,11 +6,13 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use qrcode::QrCode;
 use qrcode::render::svg;
+use temps_core::model::SessionKind;
 use temps_wire::serve::Slot;
 use tonic::Status;
 
-use super::sign_in::{SignIn, SignInPage, anonymous_slot, record_failure, refuse};
+use super::sign_in::{SignIn, SignInPage, anonymous_slot, refuse};
 use crate::auth::second_factor::{Challenge, enrolment_url};
+use crate::auth::sessions::record_failure;
 use crate::context::ApiContext;
 use crate::dashboard::forms::{Button, Field, Form, FormContext, Input, Secret, Text, form};
 use crate::dashboard::session::{client_address, sign_in_response};
@@ -60,7 +62,7 @@ pub(super) async fn answer_challenge(State(context): State<ApiContext>, request:
     anonymous_slot(&parts).map(Slot::release);
     let attempt = async {
         let AnswerChallenge { code: Secret(code), next, .. } = AnswerChallenge::parse(&input)?;
-        let secret = challenge.answer(&context, &code, address).await;
+        let secret = challenge.answer(&context, &code, address, SessionKind::Browser).await;
         let secret = secret.inspect_err(|status| record(&challenge.name, status))?;
         Ok(sign_in_response(&secret, &next.unwrap_or_default()))
     };

@@ -1,18 +1,16 @@
 //! Signing in, and setting a password with a one-time code. These forms have no session, and so have handlers
 //! of their own.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use askama::Template;
 use axum::extract::{RawQuery, Request, State};
 use http::request::Parts;
 use temps_wire::serve::Slot;
-use tonic::{Code, Status};
 
 use super::second_factor::challenge_page;
-use crate::auth::security_log;
-use crate::auth::sessions::{self, MIN_PASSWORD_CHARS, SignInStep};
+
+use crate::auth::sessions::{self, MIN_PASSWORD_CHARS, SignInStep, record_failure};
 use crate::context::ApiContext;
 use crate::dashboard::forms::{
     Button, Field, Form, FormContext, Input, Refusal, Refused, Secret, Verbatim, form,
@@ -149,19 +147,4 @@ pub(super) fn confirmed_password(
 /// Returns the request's slot under the concurrency limit for [anonymous requests](crate::auth::anonymous).
 pub(super) fn anonymous_slot(parts: &Parts) -> Option<&Slot> {
     parts.extensions.get::<Arc<Slot>>().map(Arc::as_ref)
-}
-
-/// Logs and counts a sign-in that failed because of its credentials.
-pub(super) fn record_failure(
-    context: &ApiContext,
-    typed_name: &str,
-    address: Option<IpAddr>,
-    operation: &str,
-    status: &Status,
-) {
-    if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied | Code::ResourceExhausted) {
-        let state = context.ledger.state();
-        let name = state.people.find_by_name(&typed_name.to_lowercase()).map(|user| user.name.as_str());
-        context.refusals.record(security_log::Refusal::SignIn, name, address, operation, status.message());
-    }
 }

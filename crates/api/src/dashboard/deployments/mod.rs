@@ -34,7 +34,7 @@ use crate::context::ApiContext;
 use crate::operations::Operations;
 use control::{CancelDeployment, KeepRelease, PauseDeployment, ResumeDeployment, SkipAllWaits, SkipWait};
 pub(super) use list::{list_for_environment, list_page};
-use releasing::{Redeploy, Repeat, RollBackTo};
+use releasing::{DeployToProduction, Redeploy, Repeat, RollBackTo};
 pub(super) use releasing::{Restart, RollBack, started};
 
 const MAX_CHART_POINTS: u64 = 120;
@@ -42,6 +42,7 @@ const MAX_CHART_POINTS: u64 = 120;
 pub(super) fn actions() -> Router<ApiContext> {
     Router::new()
         .form::<DeployImage>()
+        .form::<DeployToProduction>()
         .form::<Redeploy>()
         .form::<Restart>()
         .form::<RollBack>()

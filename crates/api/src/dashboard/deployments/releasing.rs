@@ -1,9 +1,12 @@
 //! The forms that deploy a stored release again. Each first shows what it would change.
 
 use temps_core::model::RotatedSecrets;
+use temps_project::file::PRODUCTION;
 use temps_wire::proto::{
-    Accepted, Deployment, DeploymentDetail, RedeployRequest, RestartRequest, RollbackRequest,
+    Accepted, DeployRequest, Deployment, DeploymentDetail, RedeployRequest, RestartRequest, RollbackRequest,
 };
+
+use temps_wire::wording::releases;
 
 use super::{find, target_of};
 use crate::dashboard::choices::Target;
@@ -43,7 +46,7 @@ form! {
             false => RotatedSecrets::Keep,
         })),
     } => Button::danger(match secrets.map(|detail| (detail.keeps_secrets, detail.rotated_secrets.len())) {
-        None => format!("Roll back to r{}", deployment.release),
+        None => format!("Roll back to {}", releases::name(deployment)),
         Some((true, 1)) => "Roll back with the earlier secret".to_owned(),
         Some((true, _)) => "Roll back with the earlier secrets".to_owned(),
         Some((false, 1)) => "Roll back with the new secret".to_owned(),
@@ -97,7 +100,8 @@ async fn ask_rollback(session: &Session, request: RollbackRequest) -> Result<Que
         return Ok(Question::new(title).comparing(comparison));
     };
     let (target, detail) = find(session, number).await?;
-    let mut question = Question::new(format!("{title} to r{} (deployment #{number})", target.release));
+    let mut question =
+        Question::new(format!("{title} to {} (deployment #{number})", releases::name(&target)));
     if !detail.rotated_secrets.is_empty() && !keep_secrets.unwrap_or(detail.keeps_secrets) {
         let names = detail.rotated_secrets.join(", ");
         question =
@@ -217,6 +221,43 @@ impl Action for Redeploy {
         let request = RedeployRequest { accept: answer.accept, seen: answer.seen, ..self.request() };
         let accepted = session.call(Operations::redeploy, request).await?;
         Ok(started(&accepted, &format!("repeat deployment #{}", self.deployment)))
+    }
+}
+
+form! {
+    pub(super) struct DeployToProduction(deployment: &Deployment) {
+        deployment: u64 = Field::hidden(deployment.number),
+    } => Button::new("Deploy to production")
+        .explained("Runs this build in production, with the settings, variables and secrets of production.")
+}
+
+impl DeployToProduction {
+    async fn request(&self, session: &Session) -> Result<DeployRequest, Refusal> {
+        let Deployment { project, number, .. } = find(session, self.deployment).await?.0;
+        Ok(DeployRequest {
+            project,
+            environment: PRODUCTION.to_owned(),
+            from: format!("#{number}"),
+            ..DeployRequest::default()
+        })
+    }
+}
+
+impl Action for DeployToProduction {
+    async fn question(&self, session: &Session) -> Result<Option<Question>, Refusal> {
+        let comparison = session.call(Operations::compare_deploy, self.request(session).await?).await?;
+        let target = Target::new(&comparison.project, &comparison.environment);
+        let question =
+            Question::new(format!("Deploy the build of deployment #{} to {target}", self.deployment));
+        Ok(Some(question.comparing(comparison)))
+    }
+
+    async fn run(self, session: &Session, answer: Answer) -> Result<Done, Refusal> {
+        let request =
+            DeployRequest { accept: answer.accept, seen: answer.seen, ..self.request(session).await? };
+        let target = Target::new(&request.project, &request.environment);
+        let accepted = session.call(Operations::deploy, request).await?;
+        Ok(started(&accepted, &format!("run the build of deployment #{} in {target}", self.deployment)))
     }
 }
 

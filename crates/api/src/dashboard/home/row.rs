@@ -81,7 +81,7 @@ impl EnvironmentRow {
             let mut status = format::deployment_status(d);
             let is_serving = serving > 0 && env.maintenance.is_none() && !is_scaled_to_zero;
             if d.phase() == Some(Phase::Succeeded) && env.release == Some(d.release) && is_serving {
-                status.text = format!("r{} is live", d.release);
+                status.text = format!("{} is live", temps_wire::wording::releases::name(d));
             }
             (status, d.number, format::ago(format::ended_or_created_ms(d), now))
         });

@@ -41,6 +41,7 @@ pub(super) fn to_proto(view: DatabaseView<'_>, caller: &Caller, now: Millis, all
         warnings: warnings.into_iter().map(Problem::line).collect(),
         needs_update: view.outdated_program().is_some(),
         supports_replace: view.supports_replace(),
+        serves_production: view.serves_production(),
         switching: database.switch.is_some(),
         switch_failure: database.switch_failure().unwrap_or_default(),
         restored_from: origin.map(|origin| origin.name.clone()).unwrap_or_default(),

@@ -52,6 +52,7 @@ pub(crate) fn to_proto(
         no_change: comparison.no_change,
         target: comparison.target.map(|id| id.0),
         newest_deployment: comparison.newest_deployment,
+        build_of: comparison.build_of.as_ref().map(|(id, _)| id.0),
         heading: match from {
             Some(from) => format!("Changes to {project} ({environment}), compared with {}", from.id),
             None => format!("The first release of {project} ({environment})"),
@@ -73,6 +74,10 @@ fn lines(comparison: &Comparison, settings: &[proto::ChangedSetting]) -> Vec<Com
         rows.push(("Commit", if from.is_none() || old == new { new } else { format!("{old} -> {new}") }));
     }
     rows.extend(describe_code(from, to).map(|text| ("Code", text)));
+    rows.extend(comparison.build_of.iter().map(|(id, environment)| {
+        let place = environment.as_ref().map(|name| format!(" in {name}")).unwrap_or_default();
+        ("Build", format!("taken from deployment {id}{place}"))
+    }));
     for proto::ChangedSetting { key, old, new } in settings {
         let [old, new] = [old, new].map(|value| value.as_deref().unwrap_or("not set"));
         rows.push((

@@ -2,14 +2,17 @@
 //! [`temps_core::releasing`] decides what is deployed.
 
 use temps_core::command::{Outcome, Rejection, Reply};
-use temps_core::model::{ClusterState, Commit, DeploymentId, Release, RotatedSecrets};
-use temps_core::releasing::{Comparison, Deploy, GivenSettings, Harm, Intent, Prepared, Request, prepare};
+use temps_core::model::{ClusterState, Commit, DeploymentId, Release, Role, RotatedSecrets, Turn};
+use temps_core::releasing::{
+    Comparison, Deploy, GivenSettings, Harm, Intent, Prepared, Request, newest_release, prepare,
+};
 use temps_wire::proto::{self, Accepted, DeployRequest, RedeployRequest, RestartRequest, RollbackRequest};
 use temps_wire::wording;
 use tonic::Status;
 
-use super::{bundles, comparison, images, rebuild};
+use super::{bundles, comparison, images, other_build, rebuild};
 use crate::auth::caller::Caller;
+use crate::auth::scope::Scope;
 use crate::context::ApiContext;
 use crate::handlers::projects::repositories;
 use crate::refusal::{rejection_status, truncate_message};
@@ -27,9 +30,40 @@ pub(crate) async fn deploy(
     caller: Caller,
     request: DeployRequest,
 ) -> ApiResult<Accepted> {
-    let request = from_deploy(request)?;
+    if !request.skipped_commit.is_empty() {
+        return note_skipped_commit(context, &caller, request).await;
+    }
+    let request = from_deploy(context, &caller, request).await?;
     repositories::check_not_stopped(context, &caller, &request.project, &request.environment)?;
     submit(context, &caller, &request).await
+}
+
+/// Repeats the newest release with a note about the commit, but only if that starts no deployment.
+async fn note_skipped_commit(
+    context: &ApiContext,
+    caller: &Caller,
+    request: DeployRequest,
+) -> ApiResult<Accepted> {
+    let state = context.read_fresh().await?;
+    let refusal =
+        || Status::already_exists("the commit was not noted, because the environment has other changes");
+    let environment = state.environment(&request.project, &request.environment);
+    let release = environment.and_then(|e| newest_release(&state, e)).ok_or_else(refusal)?;
+    let mut commit = release.spec.commit.clone().filter(|commit| !commit.dirty).ok_or_else(refusal)?;
+    commit.unchanged_in = vec![request.skipped_commit.chars().take(Commit::ANCESTOR_LEN).collect()];
+    let deploy = Deploy { source: Some(release.source.clone()), commit: Some(commit), ..Deploy::default() };
+    let request = new_request(
+        (request.project, request.environment),
+        Intent::Deploy(Box::new(deploy)),
+        Vec::new(),
+        None,
+    )?;
+    let prepared = prepare(&state, &caller.name, &request).map_err(|e| rejection_status(&e))?;
+    if !state.format().checks_releases() || !prepared.comparison.is_ok_and(|comparison| comparison.no_change)
+    {
+        return Err(refusal());
+    }
+    accepted_response(&context.write(caller, prepared.command).await?)
 }
 
 pub(crate) async fn rollback(
@@ -67,7 +101,7 @@ pub(crate) async fn compare_deploy(
     caller: Caller,
     request: DeployRequest,
 ) -> ApiResult<proto::Comparison> {
-    compare(context, &caller, &from_deploy(request)?).await
+    compare(context, &caller, &from_deploy(context, &caller, request).await?).await
 }
 
 pub(crate) async fn compare_rollback(
@@ -174,7 +208,7 @@ fn respond(
 /// Checks that a new source exists, and that the caller may use it.
 async fn check_source(context: &ApiContext, caller: &Caller, request: &Request) -> ApiResult<()> {
     let Intent::Deploy(deploy) = &request.intent else { return Ok(()) };
-    let Some(source) = &deploy.source else { return Ok(()) };
+    let Some(source) = deploy.source.as_ref().filter(|_| deploy.build_of.is_none()) else { return Ok(()) };
     if let Some(uploaded_artifact) = source.uploaded_artifact()
         && !bundles::is_available(context, caller, &uploaded_artifact.digest).await
     {
@@ -190,7 +224,12 @@ async fn check_source(context: &ApiContext, caller: &Caller, request: &Request) 
     images::authorize_image(context, caller, source, is_preview).await
 }
 
-pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
+pub(crate) async fn from_deploy(
+    context: &ApiContext,
+    caller: &Caller,
+    request: DeployRequest,
+) -> ApiResult<Request> {
+    limits::check_text_length("`from`", &request.from)?;
     limits::check_environment(&request.project, &request.environment)?;
     limits::check_names("domain", request.production_domains.iter())?;
     limits::check_names("environment name", request.declared_environments.iter())?;
@@ -206,11 +245,15 @@ pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
     let port = request.port.map(|port| {
         u16::try_from(port).map_err(|_| Status::invalid_argument(format!("{port} is not a valid port")))
     });
-    let deploy = Deploy {
+    let turn = match request.turn {
+        Some(turn) => Some(to_turn(context, caller, turn).await?),
+        None => None,
+    };
+    let mut deploy = Deploy {
         source,
         settings,
         commit: request.commit.map(|proto::Commit { hash, subject, author, reference, changed, time }| {
-            Commit { hash, subject, author, reference, dirty: changed, time, ancestors: Vec::new() }
+            Commit { hash, subject, author, reference, dirty: changed, time, ..Commit::default() }
         }),
         port: port.transpose()?,
         production_domains: request.production_domains,
@@ -218,9 +261,26 @@ pub(crate) fn from_deploy(request: DeployRequest) -> ApiResult<Request> {
         supersede: request.supersede,
         no_rollback: request.no_rollback,
         upload_time: request.upload_ms.map(|ms| ms.min(MAX_UPLOAD_MS)),
+        build_of: None,
+        turn,
     };
+    if !request.from.is_empty() {
+        let target = (request.project.as_str(), request.environment.as_str());
+        other_build::fill(&*context.read_fresh().await?, target, &request.from, &mut deploy)?;
+    }
     let intent = Intent::Deploy(Box::new(deploy));
     new_request((request.project, request.environment), intent, request.accept, request.seen)
+}
+
+/// Checks that the caller may deploy the projects of the earlier deployments, because the request can cancel them.
+async fn to_turn(context: &ApiContext, caller: &Caller, turn: proto::Turn) -> ApiResult<Turn> {
+    let state = context.read_fresh().await?;
+    let check = |number: &u64| {
+        context.authorize(caller, Role::Deployer, Scope::Deployment(*number), "deploying")?;
+        super::find(&state, DeploymentId(*number)).map(|deployment| deployment.id)
+    };
+    let after = turn.after.iter().map(check).collect::<ApiResult<_>>()?;
+    Ok(Turn { after, has_more: turn.has_more, until_live: turn.until_live })
 }
 
 fn from_rollback(request: RollbackRequest) -> ApiResult<Request> {

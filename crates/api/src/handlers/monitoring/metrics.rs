@@ -98,7 +98,7 @@ pub(crate) async fn preview_deployment(
     caller: Caller,
     request: DeployRequest,
 ) -> ApiResult<DeploymentPreview> {
-    let request = releasing::from_deploy(request)?;
+    let request = releasing::from_deploy(context, &caller, request).await?;
     // Run one simulation at a time, because each can keep a core busy for seconds, even after its client has
     // disconnected.
     static SIMULATION: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

@@ -212,8 +212,13 @@ impl Case<'_> {
         let (state, secret) =
             (self.cluster.log.state(), SessionSecret::random(self.cluster.admin_token.fingerprint()));
         let user = state.people.find_by_name(name).unwrap();
-        write(Access::SignIn { user: user.id, password_index: user.password_index, hash: secret.hash() })
-            .await;
+        write(Access::SignIn {
+            user: user.id,
+            password_index: user.password_index,
+            hash: secret.hash(),
+            kind: Default::default(),
+        })
+        .await;
         self.get("/problems", ("cookie", &format!("{SESSION_COOKIE}={}", secret.reveal()))).await
     }
 }

@@ -115,6 +115,8 @@ impl World {
             spec,
             supersede: false,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         });

@@ -69,7 +69,12 @@ pub enum PeopleCommand {
         #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = parse_duration)]
         ttl: u64,
     },
-    /// Require an authenticator app for signing in to the dashboard
+    /// Change your own password
+    #[command(
+        after_help = "This asks for the current password, twice for the new one, and for a code if you have a second factor."
+    )]
+    ChangePassword,
+    /// Require an authenticator app of everybody who signs in
     #[command(
         after_help = "Users set up an app on the dashboard's Account page. Those who have none are signed out, and need \
         `temps people set NAME --reset-password`. Tokens are not affected."
@@ -79,7 +84,7 @@ pub enum PeopleCommand {
         #[arg(long)]
         off: bool,
     },
-    /// Remove a user, end their sessions, and list the tokens that they created
+    /// Remove a user, end their logins and sessions, and list the tokens that they created
     #[command(visible_alias = "remove", after_help = "Example:\n  temps people rm anna@example.com")]
     #[command(arg = ConfirmArgs::ignored())]
     Rm {
@@ -93,6 +98,7 @@ pub(in crate::commands) async fn run(console: &mut Console, command: PeopleComma
     match command {
         PeopleCommand::Add { name, grant, ttl } => add(console, name, &grant, ttl).await,
         PeopleCommand::List => list(console).await,
+        PeopleCommand::ChangePassword => super::password::change(console).await,
         PeopleCommand::Set {
             name,
             grant,

@@ -113,6 +113,8 @@ pub enum DatabasesCommand {
     Import(ImportArgs),
     /// Finish `import --follow`: stop writes to the source, and switch to the imported data
     Cutover(CutoverArgs),
+    /// Replace a staging database's data with that of production's backups, optionally anonymised
+    Refresh(super::refresh::RefreshArgs),
     /// Save a dump in pg_dump's custom format, or Valkey's RDB format
     Export {
         /// The database's name
@@ -153,7 +155,7 @@ pub enum DatabasesCommand {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Promote a standby to primary without losing any writes
+    /// Hand the primary's role to a standby, without losing any writes
     Switch {
         /// The database's name
         database: String,

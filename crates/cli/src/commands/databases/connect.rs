@@ -9,7 +9,9 @@ use serde_json::json;
 use temps_core::databases::APP_ROLE;
 use temps_core::model::DatabaseEngine;
 use temps_wire::client::{Api, Client, ClientError};
-use temps_wire::proto::{CommandInput, CommandOutput, Database, DatabaseUrl, StartCommand};
+use temps_wire::proto::{
+    CommandInput, CommandOutput, Database, DatabaseUrl, DatabaseUrlRequest, StartCommand,
+};
 use temps_wire::wording::databases as wording;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -30,12 +32,7 @@ pub(super) async fn run(
     port: Option<u16>,
     client_args: &[String],
 ) -> Result<Code, Failure> {
-    let client = console.client()?;
-    let engine = wording::engine(database);
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.unwrap_or(0))).await;
-    let listener = listener.map_err(|error| {
-        Failure::other(format!("cannot listen on the local port: {error}")).help("--port 0 picks a free one")
-    })?;
+    let (engine, listener) = (wording::engine(database), listen(port).await?);
     let address = listener.local_addr()?;
     if port.is_some() {
         let url = engine.url(&login.user, &login.password, &address.to_string());
@@ -53,6 +50,45 @@ pub(super) async fn run(
         wait_for_interrupt().await;
         Ok(Code::Success)
     };
+    relay_during(console, &database.name, listener, session).await
+}
+
+/// Runs a program on this computer with the address and a login of a PostgreSQL database. Its output goes to stderr.
+pub(super) async fn run_program(
+    console: &mut Console,
+    database: &Database,
+    program: &str,
+    arguments: &[String],
+) -> Result<Code, Failure> {
+    let request = DatabaseUrlRequest { database: database.name.clone(), read_only: false, operator: true };
+    let (login, listener) =
+        (console.client()?.send(&request, Api::show_database_url).await?, listen(None).await?);
+    let address = listener.local_addr()?;
+    let mut command = postgres_command(program, address.port(), &login);
+    // A statement must fail instead of silently skipping the rows that a policy hides, because the dump has them.
+    command.env("PGOPTIONS", "-c row_security=off");
+    let url = DatabaseEngine::Postgres.url(&login.user, &login.password, &address.to_string());
+    let url = format!("{url}{}options=-c%20row_security%3Doff", if url.contains('?') { '&' } else { '?' });
+    command.args(arguments).env("DATABASE_URL", &url).env("DATABASE_URL_DIRECT", &url).stdout(io::stderr());
+    let child = command
+        .spawn()
+        .map_err(|error| Failure::other(escape(&format!("cannot start {program}: {error}"))))?;
+    relay_during(console, &database.name, listener, await_exit(child)).await
+}
+
+async fn listen(port: Option<u16>) -> Result<TcpListener, Failure> {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port.unwrap_or(0))).await.map_err(|error| {
+        Failure::other(format!("cannot listen on the local port: {error}")).help("--port 0 picks a free one")
+    })
+}
+
+async fn relay_during(
+    console: &mut Console,
+    database: &str,
+    listener: TcpListener,
+    session: impl Future<Output = Result<Code, Failure>>,
+) -> Result<Code, Failure> {
+    let client = console.client()?;
     tokio::pin!(session);
     let mut connections = FuturesUnordered::new();
     loop {
@@ -62,21 +98,26 @@ pub(super) async fn run(
                 console.screen.warn(&message);
             },
             result = &mut session => return result,
-            accepted = listener.accept() => connections.push(relay(&client, &database.name, accepted?.0)),
+            accepted = listener.accept() => connections.push(relay(&client, database, accepted?.0)),
         }
     }
 }
 
 fn start_psql(port: u16, login: &DatabaseUrl, arguments: &[String]) -> Result<Child, Failure> {
-    let mut command = Command::new("psql");
-    command.args(arguments).env_remove("PGSERVICE").env_remove("PGHOSTADDR");
+    let child = postgres_command("psql", port, login).args(arguments).spawn();
+    child.map_err(|error| start_failure("psql", DatabaseEngine::Postgres, &error))
+}
+
+fn postgres_command(program: &str, port: u16, login: &DatabaseUrl) -> Command {
+    let mut command = Command::new(program);
+    command.env_remove("PGSERVICE").env_remove("PGHOSTADDR");
     command.envs([("PGHOST", "127.0.0.1"), ("PGPORT", &port.to_string()), ("PGSSLMODE", "disable")]);
     command.envs([
         ("PGUSER", login.user.as_str()),
         ("PGDATABASE", APP_ROLE),
         ("PGPASSWORD", &login.password),
     ]);
-    command.spawn().map_err(|error| start_failure("psql", DatabaseEngine::Postgres, &error))
+    command
 }
 
 fn start_valkey_cli(port: u16, login: &DatabaseUrl, arguments: &[String]) -> Result<Child, Failure> {

@@ -116,7 +116,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
     if let Some(path) = &args.file {
         let dump = dumps::read(console, database, path)?;
         check_image(console, database, &args.options).await?;
-        return perform(console, database, "import-file", &options, Some(dump)).await;
+        return perform_and_print(console, database, "import-file", &options, Some(dump)).await;
     }
     let name = if let Some(mut url) = args.from {
         if url == STANDARD_STREAM {
@@ -131,7 +131,7 @@ pub(super) async fn run(console: &mut Console, args: ImportArgs) -> Result<Code,
         console.confirm(&format!("Stop following, and delete what {database} has copied?"), args.consent)?;
         "import-abandon"
     };
-    perform(console, database, name, &options, None).await
+    perform_and_print(console, database, name, &options, None).await
 }
 
 /// Refuses an import that the program in an outdated image would get wrong. With PostgreSQL, that program
@@ -184,17 +184,41 @@ pub(super) async fn cut_over(console: &mut Console, args: CutoverArgs) -> Result
     let question = format!("The source of {} will refuse all writes from now on. Continue?", args.database);
     console.confirm(&question, args.consent)?;
     let options = Options { verify_all: Some(args.verify_all), ..Options::default() };
-    perform(console, &args.database, "cutover", &options, None).await
+    perform_and_print(console, &args.database, "cutover", &options, None).await
 }
 
-/// Runs an import operation on the primary's node, and prints its reports.
-async fn perform(
+/// Replaces everything in a database with a dump, in one step.
+pub(super) async fn overwrite(
+    console: &mut Console,
+    database: &str,
+    row_security: Option<String>,
+    dump: Box<dyn BufRead + Send>,
+) -> Result<(), Failure> {
+    let options =
+        Options { load: Some(LoadOptions { row_security, ..LoadOptions::default() }), ..Options::default() };
+    perform(console, database, "import-overwrite", &options, Some(dump)).await.map(drop)
+}
+
+async fn perform_and_print(
     console: &mut Console,
     database: &str,
     name: &str,
     options: &Options,
     dump: Option<Box<dyn BufRead + Send>>,
 ) -> Result<Code, Failure> {
+    let (text, mut result) = perform(console, database, name, options, dump).await?;
+    result.insert("database".to_owned(), database.into());
+    console.print_result(&result.into(), &text.lines().map(escape).collect::<Vec<_>>().join("\n"))
+}
+
+/// Runs an import operation on the primary's node, and prints its progress. Returns its last report.
+async fn perform(
+    console: &mut Console,
+    database: &str,
+    name: &str,
+    options: &Options,
+    dump: Option<Box<dyn BufRead + Send>>,
+) -> Result<(String, Map<String, Value>), Failure> {
     // The operation prints an empty line once it runs, and then does nothing until it receives its options.
     let (mut output, input) = open(&console.client()?, database, name).await?;
     let greeting = output.message().await.map_err(ClientError::from)?.unwrap_or_default().text;
@@ -227,10 +251,7 @@ async fn perform(
         Ok(())
     })
     .await?;
-    let (text, mut result) =
-        last.ok_or_else(|| Failure::other("the operation exited before its result was known"))?;
-    result.insert("database".to_owned(), database.into());
-    console.print_result(&result.into(), &text.lines().map(escape).collect::<Vec<_>>().join("\n"))
+    last.ok_or_else(|| Failure::other("the operation exited before its result was known"))
 }
 
 /// Sends the dump in chunks, each preceded by a line with its length. An empty chunk marks the end. Returns

@@ -92,7 +92,7 @@ pub(super) async fn list(client: &Client) -> Result<ListDatabasesResponse, Failu
 }
 
 /// Waits until the database is gone, and returns all removed databases.
-async fn await_removal(client: &Client, name: &str) -> Result<Vec<RemovedDatabase>, Failure> {
+pub(super) async fn await_removal(client: &Client, name: &str) -> Result<Vec<RemovedDatabase>, Failure> {
     let waiting = async {
         loop {
             let ListDatabasesResponse { databases, removed } = list(client).await?;

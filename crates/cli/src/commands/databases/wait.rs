@@ -56,7 +56,7 @@ pub(super) async fn complete(
         if let Some(number) = changed.deployment {
             let image = get_deployment(&client, number).await?.deployment.unwrap_or_default().image;
             let action = if image.is_empty() { "building the image" } else { "using an existing image" };
-            console.screen.note(&format!("{action} (deployment #{number})"));
+            console.screen.note(action);
             await_build(&client, name, number).await?;
         }
         await_goal(console, &client, name, goal).await

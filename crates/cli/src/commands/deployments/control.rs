@@ -1,35 +1,24 @@
-//! `temps deployments cancel`, `pause`, `resume` and `promote`.
+//! `temps deployments cancel`, `pause`, `resume`, `skip-wait` and `keep`.
 
 use serde_json::json;
-use temps_core::model::EventType;
+use temps_core::model::{EventType, Phase};
 use temps_wire::client::Api;
 use temps_wire::proto::{CancelRequest, Deployment, PauseRequest, PromoteRequest, ResumeRequest};
 
-use crate::commands::{Console, parse_deployment_number};
+use super::lookup::DeploymentArgs;
+use crate::commands::Console;
 use crate::exit::{Code, Failure};
-use crate::settings::{ConfirmArgs, Owner};
+use crate::settings::ConfirmArgs;
 use crate::watch::get_deployment;
-
-// The deployment that a command changes.
-#[derive(Clone, Debug, clap::Args)]
-pub struct DeploymentArgs {
-    /// The deployment number
-    #[arg(value_name = "ID", value_parser = parse_deployment_number)]
-    pub(super) number: u64,
-    #[command(flatten)]
-    owner: Owner,
-}
 
 impl DeploymentArgs {
     /// Returns the deployment with its name, such as `#7 of shop (production)`.
     pub(super) async fn find(&self, console: &Console) -> Result<(String, Deployment), Failure> {
-        let found = get_deployment(&console.client()?, self.number).await?.deployment.unwrap_or_default();
-        let name = console.check_owner(
-            &format!("#{}", self.number),
-            (&found.project, &found.environment),
-            &self.owner,
-        )?;
-        Ok((name, found))
+        let number = self.number(console).await?;
+        let found = get_deployment(&console.client()?, number).await?.deployment.unwrap_or_default();
+        let name =
+            console.check_owner(&format!("#{number}"), (&found.project, &found.environment), &self.owner)?;
+        Ok((name, Deployment { number, ..found }))
     }
 }
 
@@ -38,7 +27,7 @@ pub(super) async fn cancel(
     args: &DeploymentArgs,
     consent: ConfirmArgs,
 ) -> Result<Code, Failure> {
-    let (number, name) = (args.number, args.find(console).await?.0);
+    let (name, Deployment { number, .. }) = args.find(console).await?;
     let client = console.client()?;
     console.confirm(&format!("Cancel deployment {name} and roll back to the previous release?"), consent)?;
     let request = CancelRequest { deployment: number, seen: None };
@@ -57,7 +46,14 @@ pub(super) async fn cancel(
 pub(super) enum Action {
     Pause,
     Resume,
-    Promote { all: bool },
+    SkipWait {
+        all: bool,
+    },
+    Keep,
+    /// Whichever of the two applies.
+    Promote {
+        all: bool,
+    },
 }
 
 pub(super) async fn send(
@@ -65,21 +61,42 @@ pub(super) async fn send(
     args: &DeploymentArgs,
     action: Action,
 ) -> Result<Code, Failure> {
-    let (deployment, name) = (args.number, args.find(console).await?.0);
-    let call = |mut api: Api| async move {
-        match action {
-            Action::Pause => api.pause(PauseRequest { deployment, seen: None }).await,
-            Action::Resume => api.resume(ResumeRequest { deployment, seen: None }).await,
-            Action::Promote { all } => api.promote(PromoteRequest { deployment, all, seen: None }).await,
+    let (name, found) = args.find(console).await?;
+    let (deployment, client) = (found.number, console.client()?);
+    // The cluster has one operation for both, which acts by the deployment's position.
+    let seen = match action {
+        Action::SkipWait { .. } if found.promotable => {
+            return Err(Failure::new(
+                Code::Conflict,
+                format!("deployment {name} has no steps left, and is being watched"),
+            )
+            .help(format!(
+                "to end that, and with it the automatic rollback:  temps deployments keep {deployment}"
+            )));
+        }
+        Action::Keep if !found.promotable && found.phase().is_none_or(|phase| phase < Phase::Watching) => {
+            return Err(Failure::new(
+                Code::Conflict,
+                format!("deployment {name} is not live yet, so it cannot be kept"),
+            )
+            .help(format!("follow it with  temps deployments watch {deployment}")));
+        }
+        Action::SkipWait { .. } => Some(found.position).filter(|position| !position.is_empty()),
+        _ => None,
+    };
+    let response = match action {
+        Action::Pause => client.send(&PauseRequest { deployment, seen }, Api::pause).await?,
+        Action::Resume => client.send(&ResumeRequest { deployment, seen }, Api::resume).await?,
+        Action::Keep => client.send(&PromoteRequest { deployment, all: false, seen }, Api::promote).await?,
+        Action::SkipWait { all } | Action::Promote { all } => {
+            client.send(&PromoteRequest { deployment, all, seen }, Api::promote).await?
         }
     };
-    let client = console.client()?;
-    let response = client.call(call).await?;
     if console.screen.is_json() {
         console.screen.print_json(&json!({ "deployment": deployment, "no_change": response.no_change }))?;
         return Ok(Code::Success);
     }
-    if let Action::Promote { .. } = action
+    if let Action::Keep | Action::Promote { .. } = action
         && let Ok(detail) = get_deployment(&client, deployment).await
         && detail.events.iter().any(|event| event.kind() == Some(EventType::ReleasePromoted))
     {
@@ -93,9 +110,12 @@ pub(super) async fn send(
         (Action::Pause, true) => "is already paused",
         (Action::Resume, false) => "continues",
         (Action::Resume, true) => "is not paused",
-        (Action::Promote { all: false }, false) => "continues with its next step",
-        (Action::Promote { all: true }, false) => "continues and skips all remaining hold times",
-        (Action::Promote { .. }, true) => "is not waiting between steps",
+        (Action::Keep, _) => "is kept",
+        (Action::SkipWait { all: true } | Action::Promote { all: true }, false) => {
+            "continues and skips all remaining hold times"
+        }
+        (Action::SkipWait { .. } | Action::Promote { .. }, false) => "continues with its next step",
+        (Action::SkipWait { .. } | Action::Promote { .. }, true) => "is not waiting between steps",
     };
     console.screen.print(&format!("Deployment {name} {status}."))?;
     if let (Action::Pause, false) = (action, response.no_change) {

@@ -1,7 +1,8 @@
-//! `temps deploy`: deploys a directory or an image.
+//! `temps deploy`: deploys a directory, an image, or the build of another environment.
 
 mod dry_run;
 mod plan;
+mod services;
 mod target;
 
 use std::path::Path;
@@ -20,19 +21,20 @@ use crate::commands::{Console, no_project_error};
 use crate::exit::{Code, Failure};
 use crate::output_file::directory_of;
 use crate::screen::escape;
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, Targets};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub struct DeployArgs {
-    /// The project name; treated as a path if it contains `/` or `.`, or names an existing directory
-    #[arg(value_name = "PROJECT")]
-    first: Option<String>,
-    /// The directory to deploy [default: .]
-    #[arg(value_name = "PATH")]
-    second: Option<String>,
+    /// A project, a directory [default: .], or both; or the directories of several services, in their order. A name
+    /// is taken for a directory if it contains `/` or `.`, or if the directory exists
+    #[arg(value_name = "PROJECT|PATH")]
+    arguments: Vec<String>,
     #[command(flatten)]
-    target: Target,
+    target: Targets,
+    /// Take the image, commit and temps.toml of this environment, deployment, release or commit, without a build
+    #[arg(long, value_name = "ENVIRONMENT|ID", conflicts_with_all = ["image", "rebuild", "preview", "skip_rehearsal", "all_settings"])]
+    from: Option<String>,
     /// Deploy a prebuilt image instead of the directory
     #[arg(long, value_name = "REF")]
     image: Option<String>,
@@ -71,6 +73,11 @@ const HELP: &str = "Examples:
   temps deploy my-app --image registry.example.com/my-app:1.2
   temps deploy . --dry-run
   temps deploy --preview
+  temps deploy apps/api apps/web -e staging
+  temps deploy -p api,web --from staging
+
+Several services are all built first, and then replaced in the order given; a failure cancels the
+rest. A service is skipped if none of its `paths` in [push] of temps.toml has changed.
 
 If the cluster runs containers, one of its nodes builds an image using the directory's
 Dockerfile. Without one, a Dockerfile is generated for static sites and for Node, Python, PHP, Ruby,
@@ -90,10 +97,18 @@ Temps token is never uploaded. --dry-run lists what is left out.
 Ctrl-C stops watching, not the deployment. Exit codes are the same as for `temps deployments watch`.";
 
 pub(in crate::commands) async fn run(console: &mut Console, args: DeployArgs) -> Result<Code, Failure> {
-    let mut job = job_from_args(console, &args)?;
-    if let Some(command) = &mut job.file.spec.release {
-        command.rehearse &= !args.skip_rehearsal;
+    if let Some(inputs) = services::inputs(console, &args)? {
+        return services::run(console, inputs, &args).await;
     }
+    let is_directory = |text: &str| console.cwd.join(text).is_dir();
+    let [first, second] = [0, 1].map(|index| args.arguments.get(index).map(String::as_str));
+    let positionals = target::parse_positionals(
+        first,
+        second,
+        args.target.project.first().map(String::as_str),
+        is_directory,
+    );
+    let mut job = job_from_args(console, &args, positionals.map_err(Failure::usage)?)?;
     if args.dry_run {
         return dry_run::run(console, &mut job, &args).await;
     }
@@ -101,16 +116,21 @@ pub(in crate::commands) async fn run(console: &mut Console, args: DeployArgs) ->
     if let Some(rules) = &job.file.spec.preview {
         job.environment = previews::name_for_branch(&client, &job.project, &rules.branch).await?;
     }
-    let options = SubmitOptions {
+    let key = new_idempotency_key();
+    let options = submit_options(console, &args, &key);
+    let response = submit(&mut console.screen, &client, &mut job, options).await?;
+    follow(&mut console.screen, &client, &job, &response, args.waiting.into()).await
+}
+
+fn submit_options<'a>(console: &Console, args: &DeployArgs, idempotency_key: &'a str) -> SubmitOptions<'a> {
+    SubmitOptions {
         confirm_mode: console.settings.confirm_mode(args.consent),
         accept_by: AcceptBy::Flag,
         supersede: args.supersede,
         no_rollback: args.no_rollback.no_rollback,
-        idempotency_key: &new_idempotency_key(),
+        idempotency_key,
         database_timeout: args.waiting.timeout,
-    };
-    let response = submit(&mut console.screen, &client, &mut job, options).await?;
-    follow(&mut console.screen, &client, &job, &response, args.waiting.into()).await
+    }
 }
 
 /// Returns the commit checked out in `directory`. CI systems check out a detached HEAD, so the branch name
@@ -140,16 +160,12 @@ fn preview_policy(file: &ProjectFile) -> Result<PreviewPolicy, Failure> {
     Ok(PreviewPolicy::new(file, branch, None))
 }
 
-fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Failure> {
-    let is_directory = |text: &str| console.cwd.join(text).is_dir();
-    let positional_args = target::parse_positionals(
-        args.first.as_deref(),
-        args.second.as_deref(),
-        args.target.project.as_deref(),
-        is_directory,
-    )
-    .map_err(Failure::usage)?;
-    let environment = console.environment(&args.target)?;
+fn job_from_args(
+    console: &Console,
+    args: &DeployArgs,
+    positional_args: target::PositionalArgs,
+) -> Result<DeployJob, Failure> {
+    let environment = console.environment(&args.target.first())?;
     let path = file::config_path(&console.cwd.join(&positional_args.path));
     let directory = Directory::local(directory_of(&path));
     let (mut file, missing_file_path) =
@@ -178,6 +194,9 @@ fn job_from_args(console: &Console, args: &DeployArgs) -> Result<DeployJob, Fail
     let clean_commit = file.spec.commit.iter().filter(|commit| !commit.dirty);
     accepted.extend(clean_commit.flat_map(|commit| git::accepted_harms(directory.path(), &commit.hash)));
     let preview = args.preview.then(|| preview_policy(&file)).transpose()?;
+    if let Some(command) = &mut file.spec.release {
+        command.rehearse &= !args.skip_rehearsal;
+    }
     let mut job = DeployJob::new(directory, project, environment, (file, missing_file_path), origin);
     job.accepted = accepted;
     job.image.clone_from(&args.image);

@@ -9,12 +9,13 @@ use parking_lot::Mutex;
 use serde_json::json;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{CommandInput, CommandOutput, ExplainInstanceRequest, StartCommand, TerminalSize};
+use temps_wire::reference::Reference;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
 use super::why::parse_instance_id;
-use crate::commands::{Console, parse_deployment_number};
+use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::program::block_on;
 use crate::screen::{RawModeGuard, ResizeEvents, Screen, escape, leave_raw_mode, terminal_size};
@@ -46,10 +47,10 @@ pub struct RunArgs {
     /// The program and its arguments, or a whole command line as a single string
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true)]
     command: Vec<String>,
-    /// Use this deployment's release, even if it failed. Defaults to the live release, or to the newest
+    /// Use the release of this deployment or commit, even if it failed. Defaults to the live release, or to the newest
     /// release if none is live
-    #[arg(long, value_name = "ID", value_parser = parse_deployment_number)]
-    deployment: Option<u64>,
+    #[arg(long, value_name = "ID")]
+    deployment: Option<Reference>,
     /// Use this process's settings; defaults to `web`
     #[arg(long, value_name = "NAME")]
     process: Option<String>,
@@ -76,6 +77,11 @@ pub struct ExecArgs {
 pub(in crate::commands) async fn run(console: &mut Console, args: RunArgs) -> Result<Code, Failure> {
     let RunArgs { command, deployment, process, common } = args;
     let (project, environment) = console.announce(&common.target)?;
+    let owner = Owner { project: Some(project.clone()), environment: Some(environment.clone()) };
+    let deployment = match &deployment {
+        Some(reference) => Some(console.deployment_number(reference, &owner).await?),
+        None => None,
+    };
     let start_command = StartCommand {
         project,
         environment,

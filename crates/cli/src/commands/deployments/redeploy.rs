@@ -5,7 +5,7 @@ use temps_wire::client::Api;
 use temps_wire::proto::{Deployment, RedeployRequest};
 
 use super::super::Console;
-use super::control::DeploymentArgs;
+use super::lookup::DeploymentArgs;
 use super::{RepeatArgs, report_or_wait};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
@@ -26,11 +26,11 @@ pub struct RedeployArgs {
 }
 
 pub(super) async fn run(console: &mut Console, args: RedeployArgs) -> Result<Code, Failure> {
-    let (deployment, rebuild) = (args.deployment.number, args.repeat.rebuild);
+    let rebuild = args.repeat.rebuild;
     let no_rollback = args.repeat.no_rollback.no_rollback;
     let confirm_mode = console.settings.confirm_mode(args.repeat.consent);
     let client = console.client()?;
-    let Deployment { project, environment, .. } = args.deployment.find(console).await?.1;
+    let Deployment { number: deployment, project, environment, .. } = args.deployment.find(console).await?.1;
     let mut request =
         RedeployRequest { deployment, rebuild, no_rollback, accept: args.repeat.accept.accept, seen: None };
     let review = Review::show(

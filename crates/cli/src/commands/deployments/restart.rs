@@ -7,10 +7,11 @@ use temps_wire::proto::{
     Accepted, GetSettingsRequest, ListDeploymentsRequest, RedeployRequest, RestartRequest,
 };
 
+use super::in_order::{self, Step};
 use super::{RepeatArgs, report_or_wait};
 use crate::commands::Console;
 use crate::exit::{Code, Failure};
-use crate::settings::Target;
+use crate::settings::Targets;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
@@ -21,14 +22,29 @@ use crate::settings::Target;
 )]
 pub struct RestartArgs {
     #[command(flatten)]
-    target: Target,
+    target: Targets,
     #[command(flatten)]
     repeat: RepeatArgs,
 }
 
 pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArgs) -> Result<Code, Failure> {
-    let (project, environment) = console.target(&args.target)?;
-    let no_rollback = args.repeat.no_rollback.no_rollback;
+    let (projects, environment) = console.targets(&args.target)?;
+    let RepeatArgs { rebuild, consent, waiting, no_rollback, accept } = args.repeat;
+    let to_request = |project: &String| RestartRequest {
+        project: project.clone(),
+        environment: environment.clone(),
+        rebuild,
+        no_rollback: no_rollback.no_rollback,
+        accept: accept.accept.clone(),
+        seen: None,
+    };
+    let [project] = projects.as_slice() else {
+        let steps =
+            projects.iter().map(|project| (project.clone(), Step::Restart(to_request(project)))).collect();
+        let question = format!("Restart all instances of {} ({environment})?", projects.join(", then "));
+        let mode = console.settings.confirm_mode(consent);
+        return in_order::run(console, steps, &environment, (&question, mode), waiting.into()).await;
+    };
     let client = console.client()?;
     let request = GetSettingsRequest { project: project.clone(), environment: environment.clone() };
     let live = client.send(&request, Api::get_settings).await?.deployment;
@@ -51,21 +67,14 @@ pub(in crate::commands) async fn restart(console: &mut Console, args: RestartArg
             failed.number
         ));
     }
-    let request = RestartRequest {
-        project,
-        environment,
-        rebuild: args.repeat.rebuild,
-        no_rollback,
-        accept: args.repeat.accept.accept,
-        seen: None,
-    };
+    let request = to_request(project);
     let review =
         Review::show(&mut console.screen, client.send(&request, Api::compare_restart).await, AcceptBy::Flag)?;
     // The answer also holds for code that a colleague deploys while the question is open.
-    console.confirm(&question, args.repeat.consent)?;
+    console.confirm(&question, consent)?;
     let accepted = send(&client, &request, deployment).await?;
     review.finish(&mut console.screen, &accepted);
-    report_or_wait(console, &accepted, (&request.project, &request.environment), args.repeat.waiting).await
+    report_or_wait(console, &accepted, (&request.project, &request.environment), waiting).await
 }
 
 /// Sends the request. A node of version 0.17 lacks the operation, and is asked to repeat `deployment` instead.

@@ -1,27 +1,31 @@
-//! `temps deployments rollback`: rolls back to the release of an earlier deployment.
+//! `temps rollback`: rolls back to the release of an earlier deployment.
 
+use temps_core::model::Phase;
 use temps_core::text;
 use temps_deploy::review::{AcceptBy, Review};
 use temps_deploy::screen::ConfirmMode;
-use temps_wire::client::{Api, Client, ClientError};
-use temps_wire::proto::{Deployment, ListDeploymentsRequest, RollbackRequest};
+use temps_wire::client::{Api, ClientError};
+use temps_wire::proto::{Accepted, Deployment, RollbackRequest};
+use temps_wire::reference::{Reference, is_rollback_candidate};
+use temps_wire::wording::releases;
 
-use super::super::{Console, parse_deployment_number};
+use super::super::Console;
+use super::in_order::{self, Step};
 use super::{AcceptArgs, WaitArgs, report_or_wait};
 use crate::exit::{Code, Failure};
 use crate::screen::escape;
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, Targets};
 use crate::timeline::now_ms;
 use crate::watch::get_deployment;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct RollbackArgs {
     #[command(flatten)]
-    target: Target,
-    /// A deployment number or a commit hash (at least 7 digits); defaults to the last successful deployment
-    /// of a different release
-    #[arg(long, value_name = "ID|COMMIT", value_parser = parse_target)]
-    to: Option<RollbackTarget>,
+    target: Targets,
+    /// A deployment's number, a release such as r12, or a commit; defaults to the last successful deployment of a
+    /// different release
+    #[arg(long, value_name = "ID")]
+    to: Option<Reference>,
     /// Also keep a secret's new value if its deployment has not succeeded yet
     #[arg(long)]
     keep_secrets: bool,
@@ -36,53 +40,23 @@ pub struct RollbackArgs {
     accept: AcceptArgs,
 }
 
-/// The value of `--to`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum RollbackTarget {
-    Deployment(u64),
-    /// A commit hash prefix.
-    Commit(String),
-}
-
-/// Matches the default length of git's abbreviated hashes.
-const MIN_HASH_LEN: usize = 7;
-
-fn parse_target(text: &str) -> Result<RollbackTarget, String> {
-    let is_hash =
-        |text: &str| (MIN_HASH_LEN..=64).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_hexdigit());
-    match parse_deployment_number(text) {
-        // A number with seven or more digits is treated as a hash: no cluster has that many deployments.
-        Ok(number) if text.len() < MIN_HASH_LEN || text.starts_with('#') => {
-            Ok(RollbackTarget::Deployment(number))
-        }
-        _ if is_hash(text) => Ok(RollbackTarget::Commit(text.to_ascii_lowercase())),
-        Ok(number) => Ok(RollbackTarget::Deployment(number)),
-        Err(_) => {
-            Err("expected a deployment number, such as 42, or at least 7 digits of a commit hash".to_owned())
-        }
+/// Returns the step that takes the request's environment to what `to` names.
+async fn step_to(console: &Console, to: &Reference, request: RollbackRequest) -> Result<Step, Failure> {
+    if let Reference::Deployment(number) = to {
+        return Ok(Step::Rollback(RollbackRequest { to: Some(*number), ..request }));
     }
-}
-
-/// Returns the newest deployment of commit `hash` that the environment can roll back to.
-async fn find_by_commit(
-    client: &Client,
-    project: &str,
-    environment: &str,
-    hash: &str,
-) -> Result<u64, Failure> {
-    let request = ListDeploymentsRequest {
-        project: project.to_owned(),
-        environment: environment.to_owned(),
-        limit: 500,
-    };
-    let deployments = client.send(&request, Api::list_deployments).await?.deployments;
-    let matches_hash =
-        |d: &&Deployment| d.commit.as_ref().is_some_and(|commit| commit.hash.starts_with(hash));
-    let newest_match = deployments.iter().filter(matches_hash).find(|d| d.rollback_target);
-    newest_match.map(|d| d.number).ok_or_else(|| {
-        Failure::other(format!("{project} ({environment}) cannot be rolled back to commit {hash}"))
-            .help("run `temps deployments list` to find the commit's deployment; `temps deployments show` tells you whether you can roll back to it")
-    })
+    let (project, environment) = (&request.project, &request.environment);
+    let deployments = console.deployments_of((project, environment)).await?;
+    if let Some(live) =
+        deployments.first().filter(|d| to.matches_exactly(d) && d.phase() == Some(Phase::Watching))
+    {
+        return Ok(Step::Done(live.number));
+    }
+    match to.find(deployments.iter().filter(|d| is_rollback_candidate(d))).map_err(Failure::usage)? {
+        Some(found) => Ok(Step::Rollback(RollbackRequest { to: Some(found.number), ..request })),
+        None => Err(Failure::other(format!("{project} ({environment}) cannot be rolled back to {to}, because no deployment of it has succeeded there"))
+            .help(format!("see  temps deployments list -p {project} -e {environment}"))),
+    }
 }
 
 pub(in crate::commands) async fn rollback(
@@ -90,25 +64,56 @@ pub(in crate::commands) async fn rollback(
     args: RollbackArgs,
 ) -> Result<Code, Failure> {
     let RollbackArgs { target, to, keep_secrets, restore_secrets, consent, waiting, accept } = args;
-    let (project, environment) = console.target(&target)?;
+    let (projects, environment) = console.targets(&target)?;
     let confirm_mode = console.settings.confirm_mode(consent);
     let keep_secrets = (keep_secrets || restore_secrets).then_some(keep_secrets);
-    let client = console.client()?;
-    let target_number = match to {
-        Some(RollbackTarget::Deployment(number)) => Some(number),
-        Some(RollbackTarget::Commit(hash)) => {
-            Some(find_by_commit(&client, &project, &environment, &hash).await?)
+    if projects.len() > 1 && !matches!(to, Some(Reference::Commit(_))) {
+        return Err(Failure::usage(
+            "several services go back to a commit, because their previous releases may not belong together",
+        )
+        .help("name a commit with --to, as  temps status  shows it"));
+    }
+    // What was deployed last may depend on what came before it, so it goes back first.
+    let mut steps = Vec::new();
+    for project in projects.into_iter().rev() {
+        let request = RollbackRequest {
+            project: project.clone(),
+            environment: environment.clone(),
+            to: None,
+            keep_secrets,
+            accept: accept.accept.clone(),
+            seen: None,
+        };
+        let step = match &to {
+            Some(to) => step_to(console, to, request).await?,
+            None => Step::Rollback(request),
+        };
+        steps.push((project, step));
+    }
+    match steps.as_slice() {
+        [(_, Step::Rollback(request))] => {
+            roll_back_one(console, request.clone(), confirm_mode, waiting).await
         }
-        None => None,
-    };
-    let mut request = RollbackRequest {
-        project,
-        environment,
-        to: target_number,
-        keep_secrets,
-        accept: accept.accept,
-        seen: None,
-    };
+        [(project, Step::Done(number))] => {
+            let accepted = Accepted { deployment: *number, no_change: true, ..Accepted::default() };
+            report_or_wait(console, &accepted, (project, &environment), waiting).await
+        }
+        _ => {
+            let names: Vec<_> = steps.iter().map(|(project, _)| project.as_str()).collect();
+            let goal = to.map(|to| to.to_string()).unwrap_or_default();
+            let question = format!("Roll {} ({environment}) back to {goal}?", names.join(", then "));
+            in_order::run(console, steps, &environment, (&question, confirm_mode), waiting.into()).await
+        }
+    }
+}
+
+async fn roll_back_one(
+    console: &mut Console,
+    mut request: RollbackRequest,
+    confirm_mode: ConfirmMode,
+    waiting: WaitArgs,
+) -> Result<Code, Failure> {
+    let (client, target_number, keep_secrets) = (console.client()?, request.to, request.keep_secrets);
     let comparison = match client.send(&request, Api::compare_rollback).await {
         // Do not ask about a rollback that is impossible.
         Err(error @ (ClientError::Invalid { .. } | ClientError::NotFound { .. }))
@@ -148,27 +153,9 @@ pub(in crate::commands) async fn rollback(
 fn describe_release(deployment: &Deployment) -> String {
     let age_ms = (now_ms() / 1_000).saturating_sub(deployment.created_ms / 1_000) * 1_000;
     format!(
-        "r{} (deployment #{}, created {} ago)",
-        deployment.release,
+        "{} (deployment #{}, created {} ago)",
+        releases::name(deployment),
         deployment.number,
         text::duration(age_ms)
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{RollbackTarget, parse_target};
-
-    #[test]
-    fn parses_deployment_number_or_commit_hash() {
-        for (text, expected) in [
-            ("42", RollbackTarget::Deployment(42)),
-            ("#1234567", RollbackTarget::Deployment(1_234_567)),
-            ("1A2b3c4", RollbackTarget::Commit("1a2b3c4".to_owned())),
-            ("1234567", RollbackTarget::Commit("1234567".to_owned())),
-        ] {
-            assert_eq!(parse_target(text), Ok(expected), "{text}");
-        }
-        assert!(parse_target("main").is_err() && parse_target("abc").is_err());
-    }
 }

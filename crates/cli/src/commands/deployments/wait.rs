@@ -69,7 +69,7 @@ pub(super) async fn report_or_wait(
     wait_args: WaitArgs,
 ) -> Result<Code, Failure> {
     let client = console.client()?;
-    if accepted.no_change {
+    if temps_deploy::is_done(&client, accepted).await {
         let code = outcome::report_no_change(&mut console.screen, accepted, project, environment)?;
         risks::warn_if_stopped(&mut console.screen, &client, project, environment).await;
         return Ok(code);

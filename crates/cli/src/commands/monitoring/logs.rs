@@ -8,16 +8,17 @@ use serde_json::json;
 use temps_deploy::versions;
 use temps_wire::client::{Api, Client, ClientError};
 use temps_wire::proto::{ExplainInstanceRequest, LogLine, LogsRequest};
+use temps_wire::reference::Reference;
 use temps_wire::states::LogStream;
 use temps_wire::wording::logs::{DEFAULT_TAIL, NO_MATCH, command};
 
 use super::period::Period;
+use crate::commands::Console;
 use crate::commands::deployments::why::parse_instance_id;
 use crate::commands::projects::previews;
-use crate::commands::{Console, parse_deployment_number};
 use crate::exit::{Code, Failure};
 use crate::screen::{Screen, Tone, escape, escape_bytes};
-use crate::settings::Target;
+use crate::settings::{Owner, Target};
 use crate::timeline;
 use crate::watch::{self, wait_for_interrupt};
 
@@ -44,9 +45,9 @@ pub struct LogsArgs {
     /// Number of recent lines to show per instance, or of matches in a search
     #[arg(long, value_name = "N", default_value_t = DEFAULT_TAIL)]
     tail: u32,
-    /// Only show logs of this deployment's instances, including exited ones
-    #[arg(long, value_name = "NUMBER", value_parser = parse_deployment_number, conflicts_with = "instance")]
-    deployment: Option<u64>,
+    /// Only show logs of this deployment's instances, including exited ones; its number, release or commit
+    #[arg(long, value_name = "ID", conflicts_with = "instance")]
+    deployment: Option<Reference>,
     /// Only show logs of this instance, even if it has exited
     #[arg(long, value_name = "INSTANCE", value_parser = parse_instance_id)]
     instance: Option<u64>,
@@ -71,7 +72,14 @@ pub struct LogsArgs {
 
 pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> Result<Code, Failure> {
     let period = Period::parse(args.since.as_deref(), args.until.as_deref(), &console.screen.options.zone)?;
-    let (project, environment) = match infer_target(console, &args).await? {
+    let deployment = match &args.deployment {
+        Some(reference) => {
+            let Target { project, environment } = args.target.clone();
+            Some(console.deployment_number(reference, &Owner { project, environment }).await?)
+        }
+        None => None,
+    };
+    let (project, environment) = match infer_target(console, &args, deployment).await? {
         Some(target) => target,
         None => {
             let project = console.project(&args.target)?;
@@ -86,7 +94,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> R
         process: args.process.unwrap_or_default(),
         follow: args.follow,
         tail: args.tail,
-        deployment: args.deployment,
+        deployment,
         instance: args.instance,
         level: args.level.unwrap_or_default(),
         search: args.search.unwrap_or_default(),
@@ -108,7 +116,11 @@ pub(in crate::commands) async fn run(console: &mut Console, args: LogsArgs) -> R
 
 /// Looks up the project and environment of `--deployment` or `--instance`. Returns `None` if `-p` or `-e` was
 /// given.
-async fn infer_target(console: &mut Console, args: &LogsArgs) -> Result<Option<(String, String)>, Failure> {
+async fn infer_target(
+    console: &mut Console,
+    args: &LogsArgs,
+    deployment: Option<u64>,
+) -> Result<Option<(String, String)>, Failure> {
     if args.target.project.is_some() || args.target.environment.is_some() {
         return Ok(None);
     }
@@ -118,7 +130,7 @@ async fn infer_target(console: &mut Console, args: &LogsArgs) -> Result<Option<(
         let explanation = client.call(|mut api| async move { api.explain_instance(request).await }).await?;
         return Ok(explanation.instance.map(|i| (i.project, i.environment)));
     }
-    let Some(number) = args.deployment else { return Ok(None) };
+    let Some(number) = deployment else { return Ok(None) };
     let detail = watch::get_deployment(&client, number).await?;
     Ok(detail.deployment.map(|d| (d.project, d.environment)))
 }

@@ -13,6 +13,7 @@ use temps_wire::proto::{
     GetHistoryRequest, GetHistoryResponse, GetPathsRequest, GetPathsResponse, GetUsageRequest, HistoryPoint,
     LogsRequest, UsageHistory,
 };
+use temps_wire::reference::Reference;
 use temps_wire::wording::logs::DEFAULT_TAIL;
 use temps_wire::wording::responses::{describe_failures, failed_share, total_failed};
 
@@ -40,9 +41,9 @@ pub struct MetricsArgs {
     /// End of the period; by default now
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only count this release's requests in the tables of paths
-    #[arg(long, value_name = "RELEASE", value_parser = parse_release)]
-    release: Option<u64>,
+    /// Only count this release's requests in the tables of paths; such as r12, or its commit
+    #[arg(long, value_name = "RELEASE", value_parser = Reference::parse_release)]
+    release: Option<Reference>,
     /// Time covered by each row, in whole seconds; the default gives at most 60 rows
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     step: Option<Duration>,
@@ -92,7 +93,7 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
         environment: environment.clone(),
         since: period.since(),
         until: period.until(),
-        release: args.release,
+        release: console.release_number(args.release.as_ref(), (project, environment)).await?,
     };
     let client = console.client()?;
     let usage = async {
@@ -149,10 +150,6 @@ pub(in crate::commands) async fn run(console: &mut Console, args: MetricsArgs) -
     }
     warn_missing_metrics(console, &history.missing);
     Ok(Code::Success)
-}
-
-fn parse_release(text: &str) -> Result<u64, String> {
-    text.strip_prefix('r').unwrap_or(text).parse().map_err(|_| "write a release like r7".to_owned())
 }
 
 /// Returns the shortest step that yields at most `MAX_DEFAULT_ROWS` rows.

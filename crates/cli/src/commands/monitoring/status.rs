@@ -6,7 +6,7 @@ use temps_wire::client::Api;
 use temps_wire::conditions;
 use temps_wire::proto::{Condition, EnvironmentStatus, Node, StatusRequest};
 use temps_wire::states::Standing;
-use temps_wire::wording::{commit, machine, responses};
+use temps_wire::wording::{commit, machine, releases, responses};
 
 use crate::commands::Console;
 use crate::commands::deployments::render_instances;
@@ -104,7 +104,7 @@ fn format_node(n: &Node) -> String {
 }
 
 fn format_environment(e: &EnvironmentStatus) -> String {
-    let release = e.release.map_or("no release".to_owned(), |release| format!("r{release}"));
+    let release = releases::serving(e).unwrap_or_else(|| "no release".to_owned());
     let mut lines = vec![format!("{} ({})  {release}", escape(&e.project), escape(&e.environment))];
     lines
         .extend(e.commit.as_ref().map(|live| format!("  commit: {}", escape(&commit::format_summary(live)))));
@@ -134,10 +134,10 @@ fn format_environment(e: &EnvironmentStatus) -> String {
     if let Some(deployment) = &e.live {
         let author = escape(&deployment.by);
         lines.push(format!(
-            "  {} #{} to r{} is {} (by {author})",
+            "  {} #{} to {} is {} (by {author})",
             deployment.kind,
             deployment.number,
-            deployment.release,
+            releases::name(deployment),
             summary::format_phase(deployment)
         ));
         if !deployment.waits.is_empty() && e.waiting.is_empty() {
@@ -191,6 +191,7 @@ mod tests {
             project: "my-app".to_owned(),
             environment: "production".to_owned(),
             release: Some(6),
+            chosen_release: None,
             live: Some(Deployment {
                 number: 42,
                 kind: "deploy".to_owned(),

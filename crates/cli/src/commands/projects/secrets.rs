@@ -1,5 +1,7 @@
 //! `temps secrets`: manages values that are passed to an application and cannot be read back.
 
+mod shared;
+
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -14,7 +16,7 @@ use crate::commands::Console;
 use crate::exit::{Code, Failure};
 use crate::json::time;
 use crate::screen::{Table, escape};
-use crate::settings::{ConfirmArgs, Target};
+use crate::settings::{ConfirmArgs, Target, Targets};
 use crate::timeline;
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -25,7 +27,8 @@ pub enum SecretsCommand {
         A byte-order mark is removed, and so is the newline after a value of one line. A value of several lines keeps it.\n\
         With --as-file, the file is stored byte for byte, and may be binary.\n\n\
         Examples:\n  temps secrets set DB_PASSWORD < password.txt\n  \
-        temps secrets set tls.key --as-file --file server.key"
+        temps secrets set tls.key --as-file --file server.key\n  \
+        temps secrets set SIGNING_KEY -p api,web --restart < key.txt"
     )]
     Set {
         /// Name of the environment variable, or of the file in /run/secrets
@@ -40,8 +43,11 @@ pub enum SecretsCommand {
         /// Accept an empty value
         #[arg(long)]
         allow_empty: bool,
+        /// Apply the secret now: restart each project that runs with another value
+        #[arg(long)]
+        restart: bool,
         #[command(flatten)]
-        target: Target,
+        target: Targets,
     },
     /// List secret names and who set them
     #[command(visible_alias = "ls")]
@@ -97,7 +103,7 @@ pub(in crate::commands) async fn run(
     subcommand: SecretsCommand,
 ) -> Result<Code, Failure> {
     match subcommand {
-        SecretsCommand::Set { name, file, as_file, allow_empty, target } => {
+        SecretsCommand::Set { name, file, as_file, allow_empty, restart, target } => {
             let summary = format!("Set {}", escape(&name));
             let secret = match as_file {
                 true => read_file_secret(console, name, file.as_deref())?,
@@ -109,8 +115,11 @@ pub(in crate::commands) async fn run(
                     "pass the value on stdin or with --file; if it should be empty, add --allow-empty",
                 ));
             }
-            update(console, &target, SetSecretsRequest { set: vec![secret], ..Default::default() }, &summary)
-                .await
+            if restart || target.project.len() > 1 {
+                return shared::set(console, &target, secret, restart).await;
+            }
+            let changes = SetSecretsRequest { set: vec![secret], ..Default::default() };
+            update(console, &target.first(), changes, &summary).await
         }
         SecretsCommand::List { target } => list(console, &target).await,
         SecretsCommand::Rm { names, target, consent } => {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use temps_core::text;
 use temps_wire::client::Api;
 use temps_wire::proto::{AssetArchive, ListAssetsRequest, ListAssetsResponse, PurgeAssetsRequest};
+use temps_wire::reference::Reference;
 use temps_wire::states::ArchiveState;
 
 use crate::commands::Console;
@@ -33,9 +34,9 @@ pub enum AssetsCommand {
     Examples:\n  temps assets purge -p shop r12\n  temps assets purge -p shop -e staging --all"
 )]
 pub struct PurgeArgs {
-    /// The release, such as r12 or 12
-    #[arg(value_name = "RELEASE", value_parser = parse_release_number, required_unless_present = "all")]
-    release: Option<u64>,
+    /// The release, such as r12, or its commit
+    #[arg(value_name = "RELEASE", value_parser = Reference::parse_release, required_unless_present = "all")]
+    release: Option<Reference>,
     /// Purge the assets of all releases
     #[arg(long, conflicts_with = "release")]
     all: bool,
@@ -106,6 +107,7 @@ fn render_table(response: &ListAssetsResponse, zone: &TimeZone) -> String {
 async fn purge(console: &mut Console, args: PurgeArgs) -> Result<Code, Failure> {
     let PurgeArgs { release, all, target, consent } = args;
     let (project, environment) = console.target(&target)?;
+    let release = console.release_number(release.as_ref(), (&project, &environment)).await?;
     let releases_text = release.map_or_else(|| "all releases".to_owned(), |release| format!("r{release}"));
     let subject = format!("{releases_text} of {project} ({environment})");
     let question = format!(
@@ -141,10 +143,4 @@ async fn purge(console: &mut Console, args: PurgeArgs) -> Result<Code, Failure> 
         ));
     }
     Ok(Code::Success)
-}
-
-/// Parses a release number: `r12` or `12`.
-fn parse_release_number(text: &str) -> Result<u64, String> {
-    let number = text.strip_prefix('r').unwrap_or(text);
-    number.parse().map_err(|_| "expected a release, such as r12 or 12".to_owned())
 }

@@ -202,7 +202,7 @@ async fn prints_and_writes_man_pages() {
         deploy_page.contains("\\-\\-dry\\-run") && deploy_page.contains("\n.SH NOTES\n"),
         "{deploy_page}"
     );
-    assert!(read("new/man1/temps-deployments-rollback.1").contains(".TH temps-deployments-rollback 1 "));
+    assert!(read("new/man1/temps-deployments-cancel.1").contains(".TH temps-deployments-cancel 1 "));
     let mode = fs::metadata(user.dir().join("new/man1/temps.1")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o644);
 

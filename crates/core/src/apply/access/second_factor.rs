@@ -51,7 +51,7 @@ impl ApplyContext<'_> {
             user.password_index = self.index;
         }
         self.remove_sessions(sign_in.user);
-        self.start_user_session(sign_in.user, &sign_in.hash)
+        self.start_user_session(sign_in.user, &sign_in.hash, sign_in.kind)
     }
 
     fn sign_in_with_code(&mut self, sign_in: &CodeSignIn) -> ApplyResult {
@@ -62,7 +62,7 @@ impl ApplyContext<'_> {
         }
         factor.last_step = sign_in.step;
         factor.failures = 0;
-        self.start_user_session(sign_in.user, &sign_in.hash)
+        self.start_user_session(sign_in.user, &sign_in.hash, sign_in.kind)
     }
 
     fn count_wrong_code(&mut self, user: UserId) -> ApplyResult {

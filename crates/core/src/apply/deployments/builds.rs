@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::apply::ApplyContext;
+use crate::apply::{ApplyContext, invalid, not_found};
+use crate::command::Rejection;
 use crate::derived;
 use crate::model::{
-    Artifact, ArtifactKind, Cause, ClusterState, DEFAULT_ARCH, Deployment, DeploymentId, EventGroup,
-    EventKind, NodeId, Phase, Reason, Release, Source,
+    Artifact, ArtifactKind, Cause, ClusterState, DEFAULT_ARCH, Deployment, DeploymentId, Environment,
+    EventGroup, EventKind, NodeId, Phase, Reason, Release, Source, Spec,
 };
 use crate::nodes::builds::{competing_builds, must_yield_to};
+use crate::nodes::eligibility::{Purpose, Requirements};
 
 /// Maximum number of build attempts that each get the full build timeout. A build is retried when its node
 /// fails. Without this limit, a build that crashes its nodes would never time out.
@@ -45,6 +47,59 @@ pub(in crate::apply) fn reusable_image(state: &ClusterState, release: &Release) 
         && state.can_start(built.id)
         && releases().filter(|r| r.artifact == built.artifact).all(has_same_inputs);
     built.artifact.clone().filter(|_| is_reusable)
+}
+
+/// Returns the release of the deployment whose image or bundle a new release takes.
+pub(in crate::apply) fn build_to_take<'a>(
+    state: &'a ClusterState,
+    project: &str,
+    id: DeploymentId,
+    source: &Source,
+) -> Result<&'a Release, Rejection> {
+    let deployment = state.deployments.get(&id).filter(|_| state.project_of(id) == Some(project));
+    let release = state.release(deployment.map(|d| d.to)).filter(|release| release.source == *source);
+    let release = release.ok_or_else(|| not_found(format!("deployment {id} of {project}")))?;
+    if !state.can_start(release.id) {
+        return Err(invalid(format!(
+            "no live node has the build of deployment {id} any more; deploy its commit from a checkout"
+        )));
+    }
+    Ok(release)
+}
+
+/// Refuses a taken image if only nodes of another architecture meet the placement of `spec`.
+pub(in crate::apply) fn check_architecture(
+    state: &ClusterState,
+    taken: &Release,
+    spec: &Spec,
+) -> Result<(), Rejection> {
+    let Some(image) = taken.artifact.as_ref().filter(|image| image.kind != ArtifactKind::Bundle) else {
+        return Ok(());
+    };
+    let requirements = Requirements::of_spec(taken.source.runtime(), spec);
+    let mut nodes = state.nodes.values().filter(|node| requirements.fits(node, Purpose::Later)).peekable();
+    if nodes.peek().is_none() || nodes.any(|node| node.matches_arch(image)) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "the image is built for {}, unlike the nodes that `placement` allows here; deploy its commit from a checkout",
+        image.architecture().unwrap_or(DEFAULT_ARCH)
+    )))
+}
+
+/// Whether the environment has, or is building, another image from the same files as `taken`.
+pub(in crate::apply) fn has_other_image(
+    state: &ClusterState,
+    environment: &Environment,
+    taken: &Release,
+) -> bool {
+    let last_rebuild = state.last_rebuild(environment.id);
+    state.releases.in_group(environment.id).any(|own| {
+        matches!(own.source, Source::Build { .. })
+            && own.source.uploaded_artifact() == taken.source.uploaded_artifact()
+            && own.source.last_rebuild() == last_rebuild
+            && own.artifact != taken.artifact
+    })
 }
 
 impl ApplyContext<'_> {

@@ -12,10 +12,10 @@ use crate::containers::public_variables;
 use crate::derived::{self, Site};
 use crate::legacy::defaults::{self, Target};
 use crate::model::{
-    Commit, Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus,
-    EventKind, Maintenance, Phase, Project, ProjectId, Release, ReleaseId, Source, Spec, Variables,
+    Deployment, DeploymentId, DeploymentKind, Environment, EnvironmentId, EnvironmentStatus, EventKind,
+    Maintenance, Phase, Project, ProjectId, Release, ReleaseId, Source, Spec, Variables,
 };
-use crate::rollout::schema;
+use crate::rollout::{order, schema};
 use crate::routing::{address, shared_hosts};
 
 impl ApplyContext<'_> {
@@ -97,9 +97,8 @@ impl ApplyContext<'_> {
 
     pub(in crate::apply) fn deploy(
         &mut self,
-        project: &str,
-        environment: &str,
-        source: &Source,
+        (project, environment): (&str, &str),
+        (source, build_of): (&Source, Option<DeploymentId>),
         spec: &Spec,
         supersede: bool,
     ) -> ApplyResult {
@@ -109,15 +108,18 @@ impl ApplyContext<'_> {
         self.check_not_removing(project, environment)?;
         self.check_preview(project, environment, spec)?;
         let existing = self.state.environment(project, environment);
-        // For a rebuild, store the new release's ID in the source. This makes the source unique, so it
-        // matches no earlier build.
-        let source = &source.with_last_rebuild(
-            if matches!(source, Source::Build { options, .. } if options.rebuild) {
-                Some(ReleaseId(self.state.last_ids.release + 1))
-            } else {
-                existing.and_then(|existing| self.state.last_rebuild(existing.id))
-            },
-        );
+        let taken =
+            build_of.map(|id| builds::build_to_take(self.state, project, id, source)).transpose()?.cloned();
+        // A rebuild makes the source unique, so that it matches no earlier build. So does a taken image that differs
+        // from one that the environment has for the same files.
+        let is_rebuild = matches!(source, Source::Build { options, .. } if options.rebuild)
+            || existing
+                .zip(taken.as_ref())
+                .is_some_and(|(e, taken)| builds::has_other_image(self.state, e, taken));
+        let source = &source.with_last_rebuild(match is_rebuild {
+            true => Some(ReleaseId(self.state.last_ids.release + 1)),
+            false => existing.and_then(|existing| self.state.last_rebuild(existing.id)),
+        });
         let layers = self.config_layers(project, environment, spec);
         let (mut spec, overridden) = self.with_settings(&previews::merge_settings(&layers), spec)?;
         let source = &public_variables::add_to(source, &spec, &layers);
@@ -127,6 +129,7 @@ impl ApplyContext<'_> {
         }
         let reuses_images = defaults::reuses_images(self.state, self.format, target);
         validate::source(source, &spec)?;
+        taken.as_ref().map_or(Ok(()), |taken| builds::check_architecture(self.state, taken, &spec))?;
         self.check_hosts(project, environment, &spec)?;
 
         let (variables, files) = secrets::resolve_values(&spec, &layers);
@@ -149,7 +152,7 @@ impl ApplyContext<'_> {
         });
         if let Some((environment, duplicate)) = duplicate {
             self.update_overridden(duplicate, overridden);
-            self.record_later_commit(duplicate, spec.commit.as_ref());
+            self.record_repetition(duplicate, &spec);
             self.retry_certificates_of(environment);
             self.record_preview_deploy(environment, &spec);
             return Ok(Outcome::NoChange(Resource::Deployment(duplicate)));
@@ -163,30 +166,49 @@ impl ApplyContext<'_> {
         self.record_preview_deploy(environment, &spec);
         let spec = initial_spec;
         let address_digest = self.address_digest(environment, &spec);
-        let (source, artifact) = (source.clone(), source.runnable_artifact().cloned());
+        let artifact =
+            taken.as_ref().and_then(|r| r.artifact.as_ref()).or(source.runnable_artifact()).cloned();
         let mut release = Release {
             overridden,
             variables,
             files,
             address_digest,
-            ..Release::new(environment, source, artifact, spec)
+            ..Release::new(environment, source.clone(), artifact, spec)
         };
         if reuses_images && release.artifact.is_none() {
             release.artifact = builds::reusable_image(self.state, &release);
         }
         let release = self.new_release(release);
         let deployment = self.queue_deployment(environment, release, DeploymentKind::Deploy, supersede);
+        let keys = taken
+            .as_ref()
+            .and_then(|r| self.state.environments.get(&r.environment))
+            .map(Environment::key_owner);
+        if let Some((keys, target)) = keys.zip(self.state.environments.get_mut(&environment)) {
+            target.has_keys_of = Some(keys);
+        }
+        if let Some(first_built_at) = taken.map(|taken| self.state.first_built_at(&taken))
+            && let Some(deployment) = self.state.deployments.get_mut(&deployment)
+        {
+            (deployment.build_of, deployment.first_built_at) = (build_of, first_built_at);
+        }
         Ok(Outcome::Done(Resource::Deployment(deployment)))
     }
 
-    /// Notes that a deployment's release also has the content of a later commit, such as one that reverts a
-    /// change. The commits between the two then count as older than the release.
-    fn record_later_commit(&mut self, id: DeploymentId, later: Option<&Commit>) -> Option<()> {
-        let (later, release) = (later?, self.state.deployments.get(&id)?.to);
-        let stored = self.state.releases.get(&release)?.spec.commit.as_ref()?;
-        if stored.is_older_than(later) {
-            let commit = Commit { time: later.time, ancestors: later.ancestors.clone(), ..stored.clone() };
-            Arc::make_mut(&mut self.state.releases.get_mut(&release)?.spec).commit = Some(commit);
+    /// Notes that a deployment's release was deployed again with `spec`, for example from a commit that has changed
+    /// only another service.
+    fn record_repetition(&mut self, id: DeploymentId, spec: &Spec) -> Option<()> {
+        let release = self.state.deployments.get(&id).filter(|_| self.format.checks_releases())?.to;
+        let stored = &self.state.releases.get(&release)?.spec;
+        let commits = stored.commit.as_ref().zip(spec.commit.as_ref());
+        let commit = commits.map(|(own, other)| own.joined_by(other)).or_else(|| stored.commit.clone());
+        let is_late = commits.is_some_and(|(own, other)| other.is_older_than(own));
+        let origin =
+            spec.origin.clone().filter(|new| !is_late && (new.file.is_some() || stored.origin.is_none()));
+        let origin = origin.or_else(|| stored.origin.clone());
+        if (&commit, &origin) != (&stored.commit, &stored.origin) {
+            let stored = Arc::make_mut(&mut self.state.releases.get_mut(&release)?.spec);
+            (stored.commit, stored.origin) = (commit, origin);
         }
         Some(())
     }
@@ -251,9 +273,15 @@ impl ApplyContext<'_> {
                     .filter(|d| {
                         !self.format.redeploys_lost_artifacts() || !self.state.has_lost_artifact(d.to)
                     })
-            })?;
+            })
+            // Another service can still cancel it, so no other request may rely on it.
+            .filter(|d| order::blocker(self.state, d).is_none())?;
         let release = self.state.releases.get(&deployment.to)?;
+        // Another environment may take its settings from the release's `temps.toml`.
+        let files = release.spec.origin.as_ref().zip(spec.origin.as_ref());
+        let files = files.and_then(|(own, other)| own.file.as_ref().zip(other.file.as_ref()));
         (release.has_config(source, spec, inputs)
+            && files.is_none_or(|(own, other)| own == other)
             && release.address_digest == self.address_digest(environment.id, spec))
         .then_some(deployment.id)
     }

@@ -348,6 +348,9 @@ impl ApplyContext<'_> {
             self.drop_unbuilt_extensions(environment);
         }
         self.emit(Some(id), Some(environment), EventKind::Ended { phase, errors, incidents });
+        if phase != Phase::Succeeded {
+            self.stop_orders();
+        }
     }
 }
 

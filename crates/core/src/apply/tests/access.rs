@@ -83,7 +83,7 @@ impl Cluster {
     pub(super) fn try_sign_in(&mut self, user: UserId) -> Reply {
         let password_index = self.state.people.by_id[&user].password_index;
         let hash = format!("session at {}", self.state.index);
-        self.write(Command::Access(Access::SignIn { user, password_index, hash }))
+        self.write(Command::Access(Access::SignIn { user, password_index, hash, kind: Default::default() }))
     }
 
     fn sign_in(&mut self, user: UserId) -> SessionId {
@@ -229,6 +229,7 @@ fn own_password_change_replaces_all_sessions_and_works_once() {
         password_index: cluster.state.people.by_id[&anna].password_index,
         password: password.clone(),
         hash: "new".to_owned(),
+        kind: Default::default(),
     });
     cluster.write_ok(change.clone());
     assert_eq!(cluster.state.people.by_id[&anna].password, Some(password));
@@ -246,7 +247,12 @@ fn rejects_sign_in_after_concurrent_password_change() {
     assert!(cluster.try_sign_in(anna).result().is_err(), "sign-in fails without a password");
     cluster.write_ok(redeem_code("another code", None));
     let hash = "x".to_owned();
-    let reason = cluster.write_err(Command::Access(Access::SignIn { user: anna, password_index, hash }));
+    let reason = cluster.write_err(Command::Access(Access::SignIn {
+        user: anna,
+        password_index,
+        hash,
+        kind: Default::default(),
+    }));
     assert!(reason.contains("changed a moment ago"), "{reason}");
     cluster.sign_in(anna);
     cluster.write_ok(set_disabled(anna, true));
@@ -306,7 +312,12 @@ fn with_credentials(format: u16) -> Cluster {
     for command in [
         add_user("anna", Role::Admin),
         redeem_code("code of anna", None),
-        Command::Access(Access::SignIn { user: UserId(1), password_index: 2, hash: "s".to_owned() }),
+        Command::Access(Access::SignIn {
+            user: UserId(1),
+            password_index: 2,
+            hash: "s".to_owned(),
+            kind: Default::default(),
+        }),
         token("ci", Role::Admin, Some(HOUR)),
         Command::CreateJoinToken { hash: "j".to_owned(), ttl: 2 * HOUR, uses: 1 },
         Command::Access(Access::SetupCode(NewCode { hash: "c".to_owned(), ttl: 3 * HOUR })),

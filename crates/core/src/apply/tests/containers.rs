@@ -40,6 +40,8 @@ fn deploy_source(source: Source, spec: Spec) -> Command {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }

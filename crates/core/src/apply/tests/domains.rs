@@ -106,6 +106,8 @@ fn domain_belongs_to_one_environment() {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });
@@ -330,6 +332,8 @@ fn wildcard_certificate_enables_https_redirect_only_for_its_environment() {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });

@@ -18,6 +18,8 @@ pub(super) fn deploy_to(project: &str, environment: &str) -> Command {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }
@@ -70,6 +72,8 @@ fn rollback_skips_domains_owned_by_others() {
         spec: with_domain("www.trial.test"),
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     };

@@ -27,6 +27,8 @@ pub(super) fn deploy_preview(branch: &str, pull_request: Option<u64>) -> Command
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }

@@ -51,6 +51,8 @@ fn deploy_to(environment: &str, digest: char) -> Command {
             spec,
             supersede,
             upload_time: None,
+            build_of: None,
+            turn: None,
             no_rollback: false,
             basis: None,
         },

@@ -12,7 +12,13 @@ impl Cluster {
 
     fn code_sign_in(&self, user: UserId, step: u64) -> CodeSignIn {
         let password_index = self.state.people.by_id[&user].password_index;
-        CodeSignIn { user, password_index, hash: format!("session at {}", self.state.index), step }
+        CodeSignIn {
+            user,
+            password_index,
+            hash: format!("session at {}", self.state.index),
+            step,
+            kind: Default::default(),
+        }
     }
 
     fn enrolment(&self, user: UserId) -> SecondFactorCommand {

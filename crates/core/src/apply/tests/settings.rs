@@ -283,6 +283,8 @@ fn stored_image_is_not_rebuilt() {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     }) else {

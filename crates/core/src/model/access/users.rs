@@ -15,6 +15,9 @@ pub const SESSION_IDLE_TIMEOUT: Millis = 12 * 60 * 60 * 1_000;
 /// A session expires this long after sign-in, regardless of activity.
 pub const MAX_SESSION_LIFETIME: Millis = 7 * 24 * 60 * 60 * 1_000;
 
+/// A login of the CLI expires this long after it was made, and has no idle timeout.
+pub const CLI_LOGIN_LIFETIME: Millis = 90 * 24 * 60 * 60 * 1_000;
+
 /// Name of the dashboard's session cookie. The `__Host-` prefix makes browsers accept the cookie only over
 /// TLS and only for the host that set it. Browsers still send the cookie to every port, so edges strip it
 /// from requests to applications on the same host.
@@ -161,6 +164,16 @@ impl SecondFactor {
     }
 }
 
+/// Where a session is used. Its secret works only there.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SessionKind {
+    #[default]
+    Browser,
+    /// The secret is sent like an API token.
+    Cli,
+}
+
 /// A user's sign-in session. Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
@@ -173,6 +186,8 @@ pub struct Session {
     pub expires_at: Millis,
     /// Time of last use on the cluster clock, accurate to an hour.
     pub used_at: Millis,
+    #[serde(default, skip_serializing_if = "crate::model::is_default")]
+    pub kind: SessionKind,
     /// Absolute expiry time in Unix milliseconds. `None` before log format 22.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wall_expires_at: Option<Millis>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::finding::Finding;
 use super::worker_errors::ErrorJump;
-use crate::model::id::{InstanceId, Millis, NodeId};
+use crate::model::id::{DeploymentId, InstanceId, Millis, NodeId};
 
 /// The reason a deployment failed or was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,6 +115,8 @@ pub enum Cause {
         #[serde(rename = "by")]
         actor: String,
     },
+    /// A deployment that was requested together with this one has failed.
+    OtherService { deployment: DeploymentId },
 }
 
 impl Cause {
@@ -166,6 +168,9 @@ impl Cause {
                 format!("{failed} of {requests} requests reached no instance")
             }
             Cause::Cancelled { actor } => format!("cancelled by {actor}"),
+            Cause::OtherService { deployment } => {
+                format!("cancelled, because deployment {deployment} did not succeed")
+            }
         }
     }
 
@@ -192,6 +197,7 @@ impl Cause {
             | Cause::Unserved { .. }
             | Cause::HomePage { .. }
             | Cause::WorkerErrors { .. }
+            | Cause::OtherService { .. }
             | Cause::Cancelled { .. } => &[],
         }
     }

@@ -21,6 +21,9 @@ pub struct Commit {
     /// Abbreviated hashes of the nearest ancestors. They order commits whose times are equal or wrong.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ancestors: Vec<String>,
+    /// Abbreviated hashes of other commits that were deployed without changing the release, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchanged_in: Vec<String>,
 }
 
 /// Abbreviates a commit hash to seven characters.
@@ -31,7 +34,8 @@ pub fn short_hash(hash: &str) -> &str {
 
 impl Commit {
     pub const MAX_ANCESTORS: usize = 16;
-    /// Length of the hashes in `ancestors`.
+    pub const MAX_UNCHANGED: usize = 100;
+    /// Length of the hashes in `ancestors` and `unchanged_in`.
     pub const ANCESTOR_LEN: usize = 12;
 
     /// Whether this commit is known to come before `other`.
@@ -52,10 +56,28 @@ impl Commit {
         self.ancestors.iter().any(|prefix| other.hash.starts_with(prefix))
     }
 
+    /// Returns the commit, with the note that `other` has the same content. If `other` is later, the commits between
+    /// the two then count as older.
+    pub(crate) fn joined_by(&self, other: &Self) -> Self {
+        let mut joined =
+            Self { dirty: self.dirty && (other.dirty || other.hash != self.hash), ..self.clone() };
+        if self.is_older_than(other) {
+            (joined.time, joined.ancestors) = (other.time, other.ancestors.clone());
+        }
+        let hash = other.hash.get(..Self::ANCESTOR_LEN).filter(|_| !other.dirty);
+        for hash in hash.into_iter().chain(other.unchanged_in.iter().map(String::as_str)) {
+            if !self.hash.starts_with(hash) && !joined.unchanged_in.iter().any(|known| known == hash) {
+                joined.unchanged_in.push(hash.to_owned());
+            }
+        }
+        joined.unchanged_in.drain(..joined.unchanged_in.len().saturating_sub(Self::MAX_UNCHANGED));
+        joined
+    }
+
     /// Returns the commit as log formats before 23 store it.
     #[must_use]
     pub fn without_order(self) -> Self {
-        Self { time: None, ancestors: Vec::new(), ..self }
+        Self { time: None, ancestors: Vec::new(), unchanged_in: Vec::new(), ..self }
     }
 
     #[must_use]

@@ -9,6 +9,7 @@ use super::broken_path::BrokenPath;
 use super::cause::Cause;
 use super::deployment_traffic::{DeploymentTraffic, ReportRequest};
 use super::evidence::Evidence;
+use super::order::DeploymentOrder;
 use super::timings::Timings;
 use super::worker_errors::{ErrorJump, ErrorLines};
 use crate::model::id::{DeploymentId, EnvironmentId, InstanceId, Millis, NodeId, ReleaseId};
@@ -237,6 +238,11 @@ pub struct Deployment {
     /// The paths that began to fail with this release. They are only reported, also after the deployment has ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub broken_paths: Vec<BrokenPath>,
+    /// The deployment whose image or bundle this one has taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub build_of: Option<DeploymentId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub order: Option<Box<DeploymentOrder>>,
 }
 
 impl Deployment {
@@ -302,6 +308,11 @@ impl Deployment {
         self.phase == Phase::Reverting || self.cancelled_by.is_some() && !self.is_irreversible()
     }
 
+    /// Whether the requests for the other services of its order are still to come.
+    pub(crate) fn awaits_requests(&self) -> bool {
+        self.order.as_ref().is_some_and(|order| !order.is_complete)
+    }
+
     /// Creates a queued deployment. The requester is left empty, and the creation time is 0.
     #[must_use]
     pub fn new(id: DeploymentId, environment: EnvironmentId, kind: DeploymentKind, to: ReleaseId) -> Self {
@@ -346,6 +357,8 @@ impl Deployment {
             usual_error_lines: SmallMap::default(),
             error_jump: None,
             broken_paths: Vec::new(),
+            build_of: None,
+            order: None,
         }
     }
 

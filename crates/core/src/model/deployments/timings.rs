@@ -45,13 +45,18 @@ impl Deployment {
         let mut stage_start = self.created_at;
         let mut until =
             |end: Option<Millis>| end.map(|end| end.saturating_sub(std::mem::replace(&mut stage_start, end)));
-        StageDurations {
+        let stages = StageDurations {
             upload: self.timings.upload_time,
             queue: until(self.started_at),
             build: until(self.timings.built_at),
             copy: until(self.timings.copied_at),
             release_command: until(self.timings.released_at),
             rollout: until(self.timings.live_at),
+        };
+        // The image is copied while the deployment waits for other services, which takes longer.
+        match stages.queue.zip(stages.copy).filter(|_| self.order.is_some()) {
+            Some((queue, copy)) => StageDurations { queue: Some(queue + copy), copy: None, ..stages },
+            None => stages,
         }
     }
 

@@ -6,7 +6,8 @@ use super::BuildTask;
 use crate::containers::public_variables;
 use crate::derived::{self, Site};
 use crate::model::{
-    ClusterState, DeploymentId, Environment, NodeId, PREVIEW_ENVIRONMENT, Phase, Release, Source, Variables,
+    ClusterState, DeploymentId, Environment, EnvironmentId, NodeId, PREVIEW_ENVIRONMENT, Phase, Release,
+    Source, Variables,
 };
 use crate::previews::config_layers;
 
@@ -24,7 +25,8 @@ pub(super) fn build_tasks(state: &ClusterState, node: NodeId) -> BTreeMap<Deploy
                 project: state.projects.get(&environment.project)?.name.clone(),
                 environment: environment.name.clone(),
                 secrets: build_secrets(release, &derived),
-                cache_scope: cache_scope(environment),
+                cache_scope: scope(environment, environment.id),
+                key_scope: scope(environment, environment.key_owner()),
                 is_preview: environment.preview.is_some(),
                 source: with_arguments(site, release, &derived),
             };
@@ -33,15 +35,15 @@ pub(super) fn build_tasks(state: &ClusterState, node: NodeId) -> BTreeMap<Deploy
         .collect()
 }
 
-/// Returns the build cache scope. Each regular environment has its own scope, and all previews of a project
+/// Returns the scope of a build's cache or keys. Each regular environment has its own scope, and all previews of a project
 /// share another, so a pushed branch cannot affect production through the cache.
 ///
 /// Scopes use IDs rather than names, so that a new project or environment does not inherit the cache of a
 /// removed one with the same name.
-fn cache_scope(environment: &Environment) -> String {
+fn scope(environment: &Environment, owner: EnvironmentId) -> String {
     match environment.preview {
         Some(_) => format!("{}/{PREVIEW_ENVIRONMENT}", environment.project),
-        None => format!("{}/{}", environment.project, environment.id),
+        None => format!("{}/{owner}", environment.project),
     }
 }
 

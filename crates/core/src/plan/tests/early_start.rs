@@ -141,6 +141,8 @@ fn stages_add_up_to_the_time_until_live() {
         spec,
         supersede: false,
         upload_time: Some(300),
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });

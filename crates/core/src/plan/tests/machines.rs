@@ -249,6 +249,8 @@ fn starting_on_empty_volumes_requires_explicit_request() {
         spec: database_spec(),
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     };

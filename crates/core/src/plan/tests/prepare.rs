@@ -211,6 +211,8 @@ fn builds_image_once_and_replicates_it_before_starting() {
         spec: web_spec(1),
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });

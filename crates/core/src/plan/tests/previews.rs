@@ -29,6 +29,8 @@ fn cluster_with_preview() -> Cluster {
         spec,
         supersede: false,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });

@@ -70,6 +70,8 @@ fn superseding_mid_rollout_does_not_restore_old_instances() {
         spec,
         supersede: true,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });
@@ -95,6 +97,8 @@ fn superseding_keeps_a_first_release_that_is_live() {
         spec,
         supersede: true,
         upload_time: None,
+        build_of: None,
+        turn: None,
         no_rollback: false,
         basis: None,
     });

@@ -5,6 +5,7 @@ use crate::databases::migrations;
 use crate::model::{ClusterState, Deployment, Environment, Millis, Phase, Timings, WaitSubject};
 use crate::plan::judge::Watch;
 use crate::plan::{Plan, builders, placement, rollback};
+use crate::rollout::order::{self, Blocker};
 use crate::rollout::promotion::can_keep;
 use crate::rollout::waiting::{activity, max_remaining_time};
 use crate::waits::{Wait, WayOut};
@@ -36,7 +37,26 @@ pub(super) fn find(
         Phase::Building => deployment.builder.is_none(),
         phase => phase == Phase::Releasing && deployment.command_instance.is_none(),
     };
-    if deployment.phase == Phase::Queued {
+    if let Some(blocker) = order::idle_for(state, deployment) {
+        let (blocker, expiry) = match blocker {
+            Blocker::Requests => {
+                let deadline = deployment.created_at.saturating_add(order::REQUEST_TIMEOUT);
+                (
+                    "the requests for the other services".to_owned(),
+                    (Some(deadline), "the deployment is cancelled"),
+                )
+            }
+            Blocker::Build(other) => (
+                format!("the build of deployment {other}"),
+                (None, "it continues once all services are built"),
+            ),
+            Blocker::Rollout(other) => (
+                format!("deployment {other}, which comes first"),
+                (None, "it is cancelled if that one fails"),
+            ),
+        };
+        wait(subject, blocker, expiry, cancel)
+    } else if deployment.phase == Phase::Queued {
         for_turn(state, subject, deployment, now)
     } else if deployment.phase == Phase::Reverting {
         let expiry =
@@ -117,7 +137,7 @@ pub(super) fn find(
             subject,
             format!("the end of canary step {step}"),
             (hold_end, "the next step begins"),
-            WayOut::Promote(id),
+            WayOut::SkipWait(id),
         )
     } else {
         wait(subject, "its instances to be replaced", (rollback::deadline(state, deployment), FAILS), cancel)

@@ -47,6 +47,7 @@ fn deploy(state: &mut ClusterState, n: u64, name: &str, spec: Spec) {
         preview: None,
         archives: BTreeMap::new(),
         volumes_lost: None,
+        has_keys_of: None,
         legacy_defaults: None,
         created_in_format: None,
     };

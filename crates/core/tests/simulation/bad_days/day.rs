@@ -137,7 +137,7 @@ impl Day {
         accepted(self.world.deploy(spec, behaviour).result())
     }
 
-    /// Does what `temps deployments rollback` does.
+    /// Does what `temps rollback` does.
     pub(super) fn roll_back(&mut self) -> Option<DeploymentId> {
         let environment = self.environment()?;
         let to = if goes_further_back(self.state(), environment) {

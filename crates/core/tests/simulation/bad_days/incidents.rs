@@ -108,7 +108,7 @@ fn target_of_a_rollback_that_stays_slow_is_a_problem_with_two_commands() {
     day.run_for(900_000);
     assert!(day.instances().all(|i| i.release == ReleaseId(1)), "{}", day.timeline());
     let text = day.problems()[0].lines(day.state(), day.world.now).join("\n");
-    assert!(text.contains("took longer than") && text.contains("temps deployments promote 1"), "{text}");
+    assert!(text.contains("took longer than") && text.contains("temps deployments keep 1"), "{text}");
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn restart_without_rollback_stays_but_does_not_succeed() {
     assert_eq!((day.phase(DeploymentId(2)), day.live_value(PASSWORD)), (Phase::Failed, "maintenance"));
     assert!(day.instances().all(|i| i.release == ReleaseId(2)), "{}", day.timeline());
     let text = day.problems()[0].lines(day.state(), day.world.now).join("\n");
-    assert!(text.contains("promote 2") && text.contains("--to 1"), "{text}");
+    assert!(text.contains("keep 2") && text.contains("--to 1"), "{text}");
 
     day.deploy_until(Behaviour::ExitsImmediately, Phase::RolledBack);
     day.run_for(900_000);

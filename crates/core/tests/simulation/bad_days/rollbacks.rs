@@ -247,7 +247,7 @@ fn rejected_release_stays_if_it_runs_and_returns_only_on_request() {
         day.run_for(60_000);
         assert_eq!(day.instances().any(|i| i.release == ReleaseId(2)), !is_stopped, "{}", day.timeline());
         let problem = &day.problems()[0];
-        day.send(waits::command(&problem.keep.map_or(problem.way_out.clone(), WayOut::Promote))).unwrap();
+        day.send(waits::command(&problem.keep.map_or(problem.way_out.clone(), WayOut::SkipWait))).unwrap();
         day.assert_ends_with(2);
         assert!(day.problems().is_empty());
     }

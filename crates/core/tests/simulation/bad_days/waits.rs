@@ -128,7 +128,7 @@ pub(super) fn command(way_out: &WayOut) -> Command {
     let (project, environment) = names();
     match way_out.clone() {
         WayOut::Cancel(deployment) => Command::Cancel { deployment, basis: None },
-        WayOut::Promote(deployment) => Command::Promote { deployment, all: false, basis: None },
+        WayOut::SkipWait(deployment) => Command::Promote { deployment, all: false, basis: None },
         WayOut::Resume(deployment) => Command::Resume { deployment, basis: None },
         WayOut::RollBackTo(_, to) => {
             Command::Rollback { project, environment, to: Some(to), secrets: None, basis: None }

@@ -11,8 +11,9 @@ use temps_core::model::{
     AddressMethod, BackupPlace, BrokenPath, Cause, ChannelId, DeploymentId, Endpoint, EnvironmentId,
     ErrorLines, EventId, Exit, FailingTask, Grant, InstanceId, LatencyHistogram, Memory, NodeFacts, NodeId,
     ObservedState, Phase, ProblemNotice, ProblemRecord, Ratio, Receiver, Redacted, ReleaseCounts, ReleaseId,
-    Role, SessionId, Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage, TokenId, Traffic,
-    TrafficStats, UnsavedData, UnsavedKind, UserId, Value, Verdict, VolumeId, WaitRecord, WaitSubject,
+    Role, SessionId, SessionKind, Setting, Settings, SmokeTestResult, Strategy, TargetChange, TaskStage,
+    TokenId, Traffic, TrafficStats, UnsavedData, UnsavedKind, UserId, Value, Verdict, VolumeId, WaitRecord,
+    WaitSubject,
 };
 
 fn random_number(rng: &mut StdRng) -> u64 {
@@ -189,6 +190,7 @@ fn random_access_command(rng: &mut StdRng) -> Access {
         password_index: random_number(rng),
         hash: "cd".to_owned(),
         step: random_number(rng),
+        kind: Default::default(),
     };
     match rng.random_range(0..13) {
         0 => Access::RevokeToken { token: TokenId(random_number(rng)) },
@@ -206,7 +208,12 @@ fn random_access_command(rng: &mut StdRng) -> Access {
             let name = (random_number(rng) > 3).then(|| "eve".to_owned());
             Access::Redeem { code: "ab".to_owned(), name, password: Redacted("x".to_owned()) }
         }
-        6 => Access::SignIn { user, password_index: random_number(rng), hash: "cd".to_owned() },
+        6 => Access::SignIn {
+            user,
+            password_index: random_number(rng),
+            hash: "cd".to_owned(),
+            kind: SessionKind::Cli,
+        },
         7 => Access::SecondFactor(SecondFactorCommand::Enrol {
             key: Redacted("x".to_owned()),
             sign_in: sign_in(rng),
@@ -219,6 +226,7 @@ fn random_access_command(rng: &mut StdRng) -> Access {
             password_index: random_number(rng),
             password: Redacted("y".to_owned()),
             hash: "cd".to_owned(),
+            kind: Default::default(),
         },
         _ => Access::RenewSession { session: SessionId(random_number(rng)) },
     }

@@ -25,8 +25,8 @@ from .target import Target
 CUT_OVER = (Stage.SWAPPED, Stage.MOVED)
 
 
-def import_file(options: ImportOptions, chunks: Iterator[bytes]) -> None:
-    with _importing(options) as target:
+def import_file(options: ImportOptions, chunks: Iterator[bytes], *, overwrites: bool = False) -> None:
+    with _importing(options, overwrites=overwrites) as target:
         plan: Plan | None = None
 
         def check_early(part: Path) -> None:
@@ -145,12 +145,12 @@ def cut_over(options: ImportOptions) -> None:
 
 
 @contextlib.contextmanager
-def _importing(options: ImportOptions) -> Iterator[Target]:
+def _importing(options: ImportOptions, *, overwrites: bool = False) -> Iterator[Target]:
     with cleanup.exclusive(), _explaining("nothing was imported", "the import is either complete or undone; check which"):
         if read_stage() in FOLLOWED:
             name = database_name()
             raise Failure(f"{name} follows another database\nrun  temps databases cutover {name}  or import with --abandon")
-        target = Target(options)
+        target = Target(options, overwrites=overwrites)
         yield target
     for note in target.notes:
         log(note)
@@ -197,6 +197,7 @@ def _without_upload(operation: Callable[[ImportOptions], None]) -> Callable[[], 
 
 COMMANDS: dict[str, Callable[[], None]] = {
     "import-file": lambda: import_file(client.read_options(), client.read_chunks()),
+    "import-overwrite": lambda: import_file(client.read_options(), client.read_chunks(), overwrites=True),
     "import-url": _without_upload(import_url),
     "import-status": _without_upload(show_status),
     "import-abandon": _without_upload(abandon),

@@ -77,17 +77,17 @@ def drop(name: str) -> None:
             session.execute(f"drop database if exists {database} with (force)")
 
 
-def swap(state: State) -> None:
+def swap(state: State, *, overwrites: bool = False) -> None:
     """Replaces the database `app` with the staging database, which takes over the old database's settings and privileges.
 
-    Closes all connections to both databases.
+    Closes all connections to both databases. Unless it overwrites, `app` must be empty.
     """
-    if not can_replace():
+    if not overwrites and not can_replace():
         raise Failure(NOT_EMPTY)
     with unlogged_superuser() as session:
         session.execute("set synchronous_commit = on; begin")
         old = _rename(session, APP, f"{state.name}_old")
-        if query(session, OWNED_OBJECTS, f"{state.name}_old"):
+        if not overwrites and query(session, OWNED_OBJECTS, f"{state.name}_old"):
             raise Failure(NOT_EMPTY)
         new = _rename(session, state.name, APP)
         # Move the database's settings by editing pg_db_role_setting directly. ALTER DATABASE cannot be used, because it does not

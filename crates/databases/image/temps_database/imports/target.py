@@ -2,7 +2,7 @@
 
 If `app` is empty and the dump can be split across transactions, it is loaded into a staging database that then replaces `app`.
 Otherwise, it is loaded directly into `app`, in one transaction. There its statements can drop or change what exists, so a database
-with tables needs the option `replace`.
+with tables needs the option `replace`. An import that overwrites always takes the first way, whatever `app` has.
 """
 
 import contextlib
@@ -37,24 +37,25 @@ TABLES = """
 
 
 class Target:
-    def __init__(self, options: ImportOptions) -> None:
+    def __init__(self, options: ImportOptions, *, overwrites: bool = False) -> None:
         self.state = State(skip=options.get("skip", []), allows_stale=bool(options.get("allow_stale")))
         self.jobs: int = min(max(options.get("jobs") or min(max(len(os.sched_getaffinity(0)), 2), 4), 1), MAX_JOBS)
-        self.is_empty = staging.can_replace()
+        self._overwrites = overwrites
+        self._may_swap = overwrites or staging.can_replace()
         self.notes: list[str] = []
         self._row_security = options.get("row_security")
         self._may_load_in_place = not (options.get("check") or options.get("follow"))
         self._may_replace = bool(options.get("replace"))
         self._extensions = fetch_instructions(PostgresCopy)["extensions"]
         # An import that follows its source has a stricter rule of its own.
-        if not options.get("follow"):
+        if not options.get("follow") and not overwrites:
             self._protect_tables()
 
     def plan(self, dump: Dump) -> Plan:
         return Plan(dump, self._extensions, self.state.skip)
 
     def is_staged(self, plan: Plan) -> bool:
-        return self.is_empty and plan.is_divisible
+        return self._may_swap and plan.is_divisible
 
     def check(self, plan: Plan) -> list[str]:
         """Runs the dump's statements without table data, and returns the problems that would prevent the import."""
@@ -84,7 +85,7 @@ class Target:
     def load(self, plan: Plan) -> None:
         if self.is_staged(plan):
             self.load_staged(plan)
-            return staging.swap(self.state)
+            return staging.swap(self.state, overwrites=self._overwrites)
         # The application may have created tables during the upload.
         self._protect_tables()
         try:

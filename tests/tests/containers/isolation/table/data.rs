@@ -34,7 +34,10 @@ const MATRIX: &[Row] = &[
     ("the password of that database", |_, by| can(by, "databases url orders"), &[Admin]),
     ("the rows of that database", |_, by| can(by, "databases export orders orders.dump"), &[Admin]),
     ("a shell beside that database's backups", |_, by| can(by, "exec -p orders -e backups -- id"), &[Admin]),
-    ("a link to that database", |_, by| can(by, "databases link orders --for shop"), &[Admin]),
+    ("the state of that database", |_, by| can(by, "databases show orders"), &[Admin]),
+    ("the state of its own project's database", |_, by| can(by, "databases show basket"), &[Deployer, Admin]),
+    ("the password of its own project's database", |_, by| can(by, "databases url basket"), &[Admin]),
+    ("a link to another project's database", |_, by| can(by, "databases link orders --for shop"), &[Admin]),
 ];
 
 #[test]
@@ -45,6 +48,8 @@ fn isolation_of_databases_volumes_backups_and_jobs() -> Result {
     cluster.cli().text(&["cluster", "recovery-key", "--file", "recovery.key"])?;
     databases::run(&cluster, "create orders --for shop-db")?;
     let fixture = set_up(cluster, with_job(app("shop-db", "private", "/data/lines")?)?)?;
+    fixture.cluster.cli().text(&["projects", "create", "shop", "-e", "reports"])?;
+    databases::run(&fixture.cluster, "create basket --for shop -e reports")?;
     fixture.submit(&fixture.client_for(Admin)?, "data", &own_app()?)?;
     wait::until("the volume to be recorded", stateful::TIMEOUT, || {
         let set = fixture.cluster.cli().json(&["volumes", "show", "-p", "shop"]);

@@ -16,8 +16,7 @@ pub(super) fn parse_positionals(
     project_flag: Option<&str>,
     is_directory: impl Fn(&str) -> bool,
 ) -> Result<PositionalArgs, String> {
-    let looks_like_path =
-        |arg: &str| arg.contains(['/', '.', std::path::MAIN_SEPARATOR]) || is_directory(arg);
+    let looks_like_path = |arg: &str| is_path(arg) || is_directory(arg);
     let positionals = |project: Option<&str>, path: Option<&str>| PositionalArgs {
         project: project.map(str::to_owned),
         path: PathBuf::from(path.unwrap_or(".")),
@@ -31,6 +30,11 @@ pub(super) fn parse_positionals(
             "\"{project}\" and -p {flag} both specify a project; if \"{project}\" is a directory, write ./{project}"
         )),
     }
+}
+
+/// Whether an argument cannot be a project's name.
+pub(super) fn is_path(argument: &str) -> bool {
+    argument.contains(['/', '.', std::path::MAIN_SEPARATOR])
 }
 
 #[cfg(test)]

@@ -88,10 +88,10 @@ impl EventKind {
             }
             EventKind::Resumed { actor } => format!("Resumed by {actor}"),
             EventKind::Promoted { skip_all_holds: false, actor } => {
-                format!("Promoted to the next step by {actor}")
+                format!("The wait for the next step was skipped by {actor}")
             }
             EventKind::Promoted { skip_all_holds: true, actor } => {
-                format!("Promoted by {actor}, skipping all remaining waits")
+                format!("All remaining waits were skipped by {actor}")
             }
             EventKind::Analyzed { finding } => finding.describe(),
             EventKind::Watching { duration } => {

@@ -126,7 +126,7 @@ impl TargetEvent {
                 format!("Release {release} stays, because it was deployed without automatic rollback")
             }
             Self::ReleasePromoted { release, actor } => {
-                format!("Promoted by {actor}: {release} is kept, and will not be rolled back automatically")
+                format!("{release} was kept by {actor}, and will not be rolled back automatically")
             }
             Self::ValuesRestored { names } => {
                 format!("The rollback changes these variables and secrets: {}", names.join(", "))

@@ -1,0 +1,8 @@
+FROM debian:13-slim
+RUN apt-get update -q \
+    && apt-get install -q -y --no-install-recommends gunicorn \
+    && rm -rf /var/lib/apt/lists/*
+WORKDIR /app
+COPY shared/ apps/web/ ./
+USER nobody
+EXPOSE 8080
