@@ -4,10 +4,11 @@ use temps_tests::app::App;
 use temps_tests::clients::cli::CliOutput;
 use temps_tests::clients::http_client;
 use temps_tests::clients::repository::Repository;
-use temps_tests::cluster::Cluster;
 use temps_tests::cluster::backend::Backend;
+use temps_tests::cluster::deployment::json_list;
+use temps_tests::cluster::{Cluster, DEPLOY_TIMEOUT};
 use temps_tests::error::Result;
-use temps_tests::{check, check_eq};
+use temps_tests::{check, check_eq, wait};
 
 const NAMES: [&str; 3] = ["pricing", "api", "web"];
 
@@ -45,7 +46,13 @@ impl Team {
     }
 
     fn check_refused(&self, script: &str, reason: &str) -> Result {
-        let before = self.run_ok("temps deployments list --all --json")?;
+        // The probation after a rollback ends by itself, which changes the list too.
+        let before = wait::find("all releases to pass their probation", DEPLOY_TIMEOUT, || {
+            let output = self.run("temps deployments list --all --json").ok()?;
+            let is_settled =
+                json_list(&output.json().ok()?, "deployments").iter().all(|d| d["promotable"] != true);
+            is_settled.then_some(output.stdout)
+        })?;
         let output = self.run(script)?;
         check!(output.code != 0 && output.stderr.contains(reason), "{script}: {output:#?}");
         check_eq!(
