@@ -3,6 +3,7 @@
 //! The client fails over between several endpoints. All attempts of a call use the same idempotency key, so a
 //! change takes effect only once.
 
+mod endpoints;
 mod error;
 mod join;
 mod login;
@@ -17,7 +18,6 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::rand;
 use temps_core::backoff;
 use temps_identity::token::{ApiToken, Fingerprint};
-use temps_identity::{authority, tls};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -25,13 +25,13 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::MAX_MESSAGE_BYTES;
-use crate::connect::{Dialer, NodeKeys};
 use crate::proto::temps_client::TempsClient;
 
 pub use error::ClientError;
 pub use join::join;
 pub use login::log_in;
 
+use endpoints::{Connections, Endpoint};
 use error::AttemptFailure;
 
 /// gRPC metadata key that carries the idempotency key.
@@ -45,11 +45,6 @@ pub const STALE_AGE_HEADER: &str = "temps-stale";
 const FRESH_RESPONSE_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// After this long without a response, the user is told why the call is being retried.
 const SLOW_CALL_THRESHOLD: Duration = Duration::from_secs(3);
-
-/// Timeout for TCP connect plus TLS handshake; the cluster may be on another continent.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Keep-alive interval. A connection that is silent for two intervals is dropped.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a call is retried while nodes report that they have no leader.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call is retried while no endpoint responds at all.
@@ -70,7 +65,7 @@ pub struct Client {
 }
 
 struct Inner {
-    endpoints: Vec<(String, Channel)>,
+    endpoints: Vec<Endpoint>,
     authorization: MetadataValue<Ascii>,
     /// Index of the endpoint that last worked.
     preferred_endpoint_index: AtomicUsize,
@@ -79,26 +74,23 @@ struct Inner {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let endpoints: Vec<_> = self.inner.endpoints.iter().map(|(address, _)| address).collect();
+        let endpoints: Vec<_> = self.inner.endpoints.iter().map(|endpoint| &endpoint.address).collect();
         f.debug_struct("Client").field("endpoints", &endpoints).finish_non_exhaustive()
     }
 }
 
 impl Client {
     /// Creates a client for the cluster that `token` belongs to. Endpoints are `host:port`, with or without
-    /// `https://`. Connects lazily. Must be called inside a Tokio runtime.
+    /// `https://`. Connects lazily.
     #[must_use]
     pub fn new(endpoints: Vec<String>, token: &ApiToken) -> Self {
         let next_ca = Arc::<OnceLock<_>>::default();
-        let open_channel = |endpoint: String| {
-            let channel = pinned_channel(&endpoint, token.fingerprint(), Arc::clone(&next_ca));
-            (endpoint, channel)
-        };
+        let open = |address: String| Endpoint::new(&address, token.fingerprint(), Arc::clone(&next_ca));
         let mut authorization: MetadataValue<Ascii> =
             format!("Bearer {}", token.reveal()).parse().expect("a token is ASCII");
         authorization.set_sensitive(true);
         let inner = Inner {
-            endpoints: endpoints.into_iter().map(open_channel).collect(),
+            endpoints: endpoints.into_iter().map(open).collect(),
             authorization,
             preferred_endpoint_index: AtomicUsize::new(0),
             next_ca,
@@ -135,7 +127,7 @@ impl Client {
     pub fn endpoint(&self) -> Option<&str> {
         let index =
             self.inner.preferred_endpoint_index.load(Ordering::Relaxed) % self.inner.endpoints.len().max(1);
-        self.inner.endpoints.get(index).map(|(address, _)| address.as_str())
+        self.inner.endpoints.get(index).map(|endpoint| endpoint.address.as_str())
     }
 
     /// Tries each endpoint in turn until one responds. `send` is called once per attempt, and all attempts
@@ -229,22 +221,25 @@ impl Client {
         F: Fn(Api) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let endpoint_count = self.inner.endpoints.len();
-        let start_index = self.inner.preferred_endpoint_index.load(Ordering::Relaxed);
+        let preferred_index = self.inner.preferred_endpoint_index.load(Ordering::Relaxed);
+        let mut connections = Connections::new(&self.inner.endpoints, preferred_index);
         let mut most_informative_failure = None;
         let mut stale_response: Option<StaleResponse<T>> = None;
-        for index in (start_index..start_index + endpoint_count).map(|index| index % endpoint_count) {
+        loop {
             let attempt = async {
-                self.check_versions(index, key).await?;
-                send(self.api(index, key)).await
+                let (index, channel) = connections.next().await?;
+                let request = async {
+                    let api = self.api(channel?, key);
+                    self.check_versions(api.clone()).await?;
+                    send(api).await
+                };
+                Some((index, request.await))
             };
-            let result = match &stale_response {
+            let attempt = match &stale_response {
                 None => attempt.await,
-                Some(stale) => match tokio::time::timeout_at(stale.deadline, attempt).await {
-                    Ok(result) => result,
-                    Err(_) => break,
-                },
+                Some(stale) => tokio::time::timeout_at(stale.deadline, attempt).await.ok().flatten(),
             };
+            let Some((index, result)) = attempt else { break };
             match result {
                 Ok(response) => match stale_age(&response) {
                     None => {
@@ -274,7 +269,7 @@ impl Client {
             }
         }
         if let Some(StaleResponse { index, age, response, .. }) = stale_response {
-            let (node, age) = (&self.inner.endpoints[index].0, age.as_secs().max(1));
+            let (node, age) = (&self.inner.endpoints[index].address, age.as_secs().max(1));
             (self.on_warning)(&format!("{node} has had no quorum for {age}s; showing its last known state"));
             return Ok(response);
         }
@@ -285,11 +280,10 @@ impl Client {
         }))
     }
 
-    fn api(&self, index: usize, key: &MetadataValue<Ascii>) -> Api {
+    fn api(&self, channel: Channel, key: &MetadataValue<Ascii>) -> Api {
         let credentials =
             AuthInterceptor { authorization: self.inner.authorization.clone(), key: key.clone() };
-        TempsClient::with_interceptor(self.inner.endpoints[index].1.clone(), credentials)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        TempsClient::with_interceptor(channel, credentials).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Switches to the next endpoint after a stream from the current endpoint has failed.
@@ -338,24 +332,6 @@ pub fn new_idempotency_key() -> String {
     let mut bytes = [0; 16];
     rand::fill(&mut bytes).expect("the operating system provides random bytes");
     hex::encode(bytes)
-}
-
-fn host_and_port(endpoint: &str) -> &str {
-    let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
-    address.strip_suffix('/').unwrap_or(address)
-}
-
-/// Returns a channel that trusts only the certificate authority with the fingerprint `ca`.
-fn pinned_channel(endpoint: &str, ca: Fingerprint, next_ca: Arc<OnceLock<Fingerprint>>) -> Channel {
-    let dialer = Dialer {
-        address: host_and_port(endpoint).to_owned(),
-        server_name: authority::sni_name(ca),
-        tls: tls::pinned_client_config(ca).map_err(|e| e.to_string()),
-        timeout: CONNECT_TIMEOUT,
-        keys: NodeKeys::default(),
-        next_ca,
-    };
-    dialer.channel(KEEP_ALIVE_INTERVAL)
 }
 
 #[cfg(test)]

@@ -83,13 +83,18 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Creates a channel that connects on first use and reconnects automatically. A connection is dropped
-    /// after it has been silent for two `keep_alive` intervals.
-    pub(crate) fn channel(self, keep_alive: Duration) -> Channel {
-        self.channel_with_window(keep_alive, STREAM_WINDOW)
+    /// Creates a channel that connects on first use and reconnects automatically.
+    pub(crate) fn channel(self, keep_alive: Duration, stream_window: u32) -> Channel {
+        self.settings(keep_alive, stream_window).connect_with_connector_lazy(self)
     }
 
-    pub(crate) fn channel_with_window(self, keep_alive: Duration, stream_window: u32) -> Channel {
+    /// Connects now, and returns a channel that reconnects automatically.
+    pub(crate) async fn connect(self, keep_alive: Duration) -> Result<Channel, tonic::transport::Error> {
+        self.settings(keep_alive, STREAM_WINDOW).connect_with_connector(self).await
+    }
+
+    /// A connection is dropped after it has been silent for two `keep_alive` intervals.
+    fn settings(&self, keep_alive: Duration, stream_window: u32) -> Endpoint {
         // The URI's host is used only in request headers. The dialer chooses the address to connect to.
         let uri = Uri::builder()
             .scheme("http")
@@ -103,7 +108,6 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(stream_window)
             .initial_connection_window_size(SHARED_CONNECTION_WINDOW)
-            .connect_with_connector_lazy(self)
     }
 
     async fn dial(self) -> Result<TokioIo<TlsStream<TcpStream>>, DialError> {

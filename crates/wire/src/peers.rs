@@ -130,7 +130,7 @@ impl Peers {
                     next_ca: Arc::default(),
                 };
                 let window = if class == TrafficClass::Followed { FOLLOWED_WINDOW } else { STREAM_WINDOW };
-                let channel = dialer.channel_with_window(KEEP_ALIVE_INTERVAL, window);
+                let channel = dialer.channel(KEEP_ALIVE_INTERVAL, window);
                 channels.insert((node, class), (address.to_owned(), channel.clone()));
                 channel
             }

@@ -103,6 +103,12 @@ impl Repository {
         self.git(&["rev-parse", "HEAD"])
     }
 
+    /// Sends all later pushes to these nodes, preferring them in this order.
+    pub fn use_nodes(&mut self, cluster: &Cluster, nodes: &[usize]) {
+        self.env.retain(|(name, _)| *name != "TEMPS_ENDPOINTS");
+        self.env.push(("TEMPS_ENDPOINTS", cluster.cli_at(nodes).endpoints.join(",")));
+    }
+
     /// Uses `token` for all later pushes.
     pub fn use_token(&mut self, token: &str) {
         self.env.retain(|(name, _)| *name != "TEMPS_TOKEN");

@@ -64,7 +64,7 @@ fn git_push_deploys_or_is_refused_across_leader_changes() -> Result {
     }
 
     // Send the next push to another node, which has never seen the parent commit.
-    repository.env[2].1 = cluster.cli_at(&[1, 2, 0]).endpoints.join(",");
+    repository.use_nodes(&cluster, &[1, 2, 0]);
     repository.commit(&App::quick("v3")?, "Mend it")?;
     repository.git(&["push", "temps", "main"])?;
     await_live(&cluster, "v3")?;
@@ -76,7 +76,7 @@ fn git_push_deploys_or_is_refused_across_leader_changes() -> Result {
     for (version, victim) in [("v5", "the leader"), ("v6", "the node that takes the push")] {
         let leader = cluster.leader()?;
         let receiving_node = (leader + 1) % 3;
-        repository.env[2].1 = cluster.cli_at(&[receiving_node, (leader + 2) % 3]).endpoints.join(",");
+        repository.use_nodes(&cluster, &[receiving_node, (leader + 2) % 3]);
         let subject = format!("Go on without {victim}");
         repository.commit(&App::quick(version)?, &subject)?;
         let mut push_process = repository.command(&["push", "-q", "temps", "main"]).spawn()?;
@@ -116,10 +116,10 @@ fn git_push_deploys_or_is_refused_across_leader_changes() -> Result {
 fn check_newer_commit_wins(cluster: &mut Cluster, older_clone: &mut Repository) -> Result {
     let receiving_node = (cluster.leader()? + 1) % 3;
     let other_node = (receiving_node + 1) % 3;
-    older_clone.env[2].1 = cluster.cli_at(&[receiving_node, other_node]).endpoints.join(",");
+    older_clone.use_nodes(cluster, &[receiving_node, other_node]);
     older_clone.commit(&App::quick("older")?, "Be older")?;
     let mut newer_clone = older_clone.clone_as("newer")?;
-    newer_clone.env[2].1 = cluster.cli_at(&[other_node]).endpoints.join(",");
+    newer_clone.use_nodes(cluster, &[other_node]);
     newer_clone.commit(&App::quick("newer")?, "Be newer")?;
     let cli = cluster.cli();
     let mut push_processes = Vec::new();

@@ -131,7 +131,7 @@ fn compare_with_bare_repository(cluster: &Cluster, project: &str, url: &str) -> 
     )?;
     for (n, (preparation, push, version)) in PUSHES.iter().enumerate() {
         // The helper reaches a different node each time, which lacks most objects.
-        repository.env[2].1 = cluster.cli_at(&[n % cluster.nodes.len()]).endpoints.join(",");
+        repository.use_nodes(cluster, &[n % cluster.nodes.len()]);
         run(&repository, preparation)?;
         let outcome = |remote: &str, listing: &str| -> Result<_> {
             let push = push.replace("push ", "push --porcelain ");

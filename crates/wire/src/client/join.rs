@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::endpoints::Endpoint;
 use super::error::AttemptFailure;
-use super::{ClientError, RETRY_TIMEOUT, pinned_channel};
+use super::{ClientError, RETRY_TIMEOUT};
 use crate::proto::join_client::JoinClient;
 use crate::proto::{JoinRequest, JoinResponse};
 use temps_identity::token::JoinToken;
@@ -20,10 +21,11 @@ pub async fn join(
     mut request: JoinRequest,
 ) -> Result<JoinResponse, ClientError> {
     request.token = token.reveal();
-    let mut client = JoinClient::new(pinned_channel(endpoint, token.fingerprint(), Arc::default()));
+    let endpoint = Endpoint::new(endpoint, token.fingerprint(), Arc::default());
     let started = Instant::now();
     loop {
-        let failure = match client.join(request.clone()).await {
+        let attempt = async { JoinClient::new(endpoint.connect().await?).join(request.clone()).await };
+        let failure = match attempt.await {
             Ok(response) => return Ok(response.into_inner()),
             Err(status) => AttemptFailure::from(status),
         };

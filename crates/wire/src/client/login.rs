@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use temps_identity::token::Fingerprint;
 
+use super::ClientError;
+use super::endpoints::{Connections, Endpoint};
 use super::error::AttemptFailure;
-use super::{ClientError, pinned_channel};
 use crate::proto::login_client::LoginClient;
 use crate::proto::{LogInRequest, LogInResponse};
 
@@ -19,9 +20,12 @@ pub async fn log_in(
     request: &LogInRequest,
 ) -> Result<LogInResponse, ClientError> {
     let mut error = ClientError::Unreachable { message: "no node is configured".to_owned() };
-    for endpoint in endpoints {
-        let mut client = LoginClient::new(pinned_channel(endpoint, cluster, Arc::default()));
-        error = match client.log_in(request.clone()).await.map_err(AttemptFailure::from) {
+    let endpoints: Vec<_> =
+        endpoints.iter().map(|address| Endpoint::new(address, cluster, Arc::default())).collect();
+    let mut connections = Connections::new(&endpoints, 0);
+    while let Some((_, channel)) = connections.next().await {
+        let attempt = async { LoginClient::new(channel?).log_in(request.clone()).await };
+        error = match attempt.await.map_err(AttemptFailure::from) {
             Ok(response) => return Ok(response.into_inner()),
             Err(AttemptFailure::Permanent(error)) => return Err(error),
             Err(failure) => failure.into_error(),

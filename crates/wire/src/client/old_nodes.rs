@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use temps_core::version::{LogFormat, UPGRADE_REMEDY};
 use tonic::Status;
-use tonic::metadata::{Ascii, MetadataValue};
 
-use super::Client;
+use super::{Api, Client};
 use crate::proto::{ListNodesRequest, Node};
 use crate::states::NodeState;
 
@@ -21,15 +20,11 @@ impl Client {
         Self { needs_version_check: Arc::new(AtomicBool::new(true)), ..self }
     }
 
-    pub(super) async fn check_versions(
-        &self,
-        index: usize,
-        key: &MetadataValue<Ascii>,
-    ) -> Result<(), Status> {
+    pub(super) async fn check_versions(&self, mut api: Api) -> Result<(), Status> {
         if !self.needs_version_check.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let nodes = self.api(index, key).list_nodes(ListNodesRequest {}).await?.into_inner().nodes;
+        let nodes = api.list_nodes(ListNodesRequest {}).await?.into_inner().nodes;
         // A lost node cannot be upgraded, and must remain removable. Version 0.7 hides its number from some tokens.
         let is_old = |node: &&Node| {
             node.status() != Some(NodeState::Lost)

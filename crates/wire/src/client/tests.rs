@@ -1,3 +1,4 @@
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use temps_core::model::NodeId;
@@ -16,7 +17,7 @@ async fn start_server(identity: NodeIdentity) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
-        serve(listener, &identity, std::sync::Arc::default(), Routes::default(), std::future::pending()).await
+        serve(listener, &identity, Arc::default(), Routes::default(), std::future::pending()).await
     });
     address
 }
@@ -59,7 +60,7 @@ async fn skips_hanging_endpoint() {
 #[ignore = "timed"]
 async fn skips_hanging_endpoint_timed() {
     let elapsed = call_past_hanging_endpoint().await;
-    assert!(elapsed < Duration::from_secs(8), "took {elapsed:?}");
+    assert!(elapsed < Duration::from_millis(300), "took {elapsed:?}");
 }
 
 async fn call_past_hanging_endpoint() -> Duration {
@@ -77,6 +78,31 @@ async fn call_past_hanging_endpoint() -> Duration {
     let elapsed = started.elapsed();
     assert_eq!(client.endpoint(), Some(live_address.as_str()));
     elapsed
+}
+
+#[tokio::test]
+async fn refused_connection_starts_the_next_without_a_delay() {
+    let (identity, token) = identity_and_token();
+    let ((dead_address, _socket), live_address) = (unused_address(), start_server(identity).await);
+    let client = Client::new(vec![dead_address, live_address], &token);
+    assert!(matches!(without_timers(who_am_i_error(&client)).await, ClientError::Unsupported { .. }));
+}
+
+#[tokio::test]
+async fn slow_endpoint_is_still_used_after_the_others_have_failed() {
+    let (identity, token) = identity_and_token();
+    let (slow_listener, closing_listener) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let addresses = [&slow_listener, &closing_listener].map(|l| l.local_addr().unwrap().to_string());
+    // The first node responds only after the client has connected to the second, which closes the connection.
+    tokio::spawn(async move {
+        drop(closing_listener.accept().await);
+        drop(closing_listener);
+        serve(slow_listener, &identity, Arc::default(), Routes::default(), std::future::pending()).await
+    });
+    let client = Client::new(addresses.to_vec(), &token);
+    assert!(matches!(who_am_i_error(&client).await, ClientError::Unsupported { .. }));
+    assert_eq!(client.endpoint(), Some(addresses[0].as_str()));
 }
 
 #[tokio::test]

@@ -80,7 +80,7 @@ async fn call_join(server: &Server, name: &str, tls: Arc<ClientConfig>) -> Resul
         keys: NodeKeys::default(),
         next_ca: Arc::default(),
     };
-    let mut client = JoinClient::new(dialer.channel(HANG_TIMEOUT));
+    let mut client = JoinClient::new(dialer.channel(HANG_TIMEOUT, crate::connect::STREAM_WINDOW));
     Ok(client.join(JoinRequest::default()).await?.into_inner().node)
 }
 

@@ -76,7 +76,8 @@ fn isolation_push_cannot_read_node_files() -> Result {
 #[ignore = "slow"]
 fn isolation_pushes_survive_branch_name_conflicts_and_corrupt_cache() -> Result {
     with_cluster(Backend::Processes, |cluster| {
-        let repository = scoped_repository(cluster, "names")?;
+        let mut repository = scoped_repository(cluster, "names")?;
+        repository.use_nodes(cluster, &[0]);
         let push = |version: &str, branch: &str| {
             repository.commit(&app("names", version)?, version)?;
             repository.git(&["push", "-o", "detach", "temps", &format!("main:refs/heads/{branch}")])
