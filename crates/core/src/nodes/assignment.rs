@@ -379,7 +379,7 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
         process,
         withdrawn_everywhere: withdrawn_everywhere(state, instance),
         archive: assets::archive_task(state, instance),
-        is_proven: is_proven(state, environment, instance),
+        is_proven: is_proven(state, environment, instance, release),
     };
     release_command::adapt(&mut task, state, environment, release);
     // Compute the derived variables last, so that they use this task's final database URLs.
@@ -389,19 +389,28 @@ fn instance_task(state: &ClusterState, instance: &Instance) -> Option<InstanceTa
     Some(task)
 }
 
-/// Whether the instance's release is live, is being restored by a rollback, or has another healthy instance.
-fn is_proven(state: &ClusterState, environment: &Environment, instance: &Instance) -> bool {
+/// Whether the instance's release is live or is being restored by a rollback, or whether another instance is healthy with
+/// the same image and configuration, as during a restart that changes nothing.
+fn is_proven(
+    state: &ClusterState,
+    environment: &Environment,
+    instance: &Instance,
+    release: &Release,
+) -> bool {
     let is_restored =
         |d: &Deployment| d.to == instance.release && matches!(d.kind, DeploymentKind::Rollback { .. });
-    let is_healthy_sibling = |i: &Instance| {
-        i.id != instance.id
-            && i.release == instance.release
-            && i.is_active()
-            && i.observed == ObservedState::Ready
+    let is_healthy =
+        |i: &&Instance| i.id != instance.id && i.is_active() && i.observed == ObservedState::Ready;
+    let is_same = |other: &Release| {
+        other.id == release.id || (other.artifact == release.artifact && other.is_equivalent(release))
     };
     environment.current == Some(instance.release)
         || state.active_deployment(environment.id).is_some_and(is_restored)
-        || state.instances_of(environment.id, &instance.process).any(is_healthy_sibling)
+        || {
+            let healthy = state.instances_of(environment.id, &instance.process).filter(is_healthy);
+            let releases: BTreeSet<_> = healthy.map(|i| i.release).collect();
+            releases.iter().filter_map(|id| state.releases.get(id)).any(is_same)
+        }
 }
 
 /// Returns what an instance runs. One that started [early](crate::model::Reason::EarlyStart) runs an image that is not

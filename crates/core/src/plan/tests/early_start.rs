@@ -1,11 +1,11 @@
 //! Tests for the first instance that starts on the builder, and for the timings of a deployment.
 
 use super::prepare::build_source;
-use super::{Cluster, web_spec};
+use super::{Cluster, bundle, deploy_command, web_spec, with_first_release};
 use crate::command::{Command, Observation};
 use crate::model::{
     Artifact, Deployment, DesiredState, Exit, InstanceId, NodeId, ObservedState, Order, Phase, ProcessSpec,
-    ReleaseCommand, Schema, Spec, StageDurations, Strategy,
+    Redacted, ReleaseCommand, Schema, Spec, StageDurations, Strategy,
 };
 use crate::nodes::assignment::{InstanceTask, assignment};
 use crate::rollout::metrics::metrics;
@@ -52,6 +52,31 @@ fn first_instance_starts_before_the_image_is_stored_and_serves_after_it_is_copie
     cluster.report_stored(2, 'd');
     assert_eq!(cluster.plan(), ["proceed", "admit i2", "start 1 on n2"]);
     assert!(cluster.task(3).is_proven, "i2 has passed its checks");
+}
+
+#[test]
+fn restart_hurries_the_first_checks_only_if_it_repeats_what_is_healthy() {
+    let [project, environment] = ["shop", "production"].map(str::to_owned);
+    let restart = Command::Restart {
+        project: project.clone(),
+        environment: environment.clone(),
+        no_rollback: false,
+        basis: None,
+    };
+    let set = [("COLOUR".to_owned(), Redacted("red".to_owned()))].into();
+    let set_variable = Command::SetVariables { project, environment, set, remove: Vec::new() };
+    let is_proven_after = |commands: &[&Command], old_instances: ObservedState| {
+        let mut cluster = with_first_release();
+        cluster.report_stored(1, 'a');
+        commands.iter().for_each(|&command| cluster.write(command.clone()));
+        cluster.plan();
+        (1..=3).for_each(|id| cluster.report_state(id, old_instances));
+        cluster.task(4).is_proven
+    };
+    assert!(is_proven_after(&[&restart], ObservedState::Ready));
+    assert!(!is_proven_after(&[&restart], ObservedState::Unready));
+    assert!(!is_proven_after(&[&set_variable, &restart], ObservedState::Ready));
+    assert!(!is_proven_after(&[&deploy_command("shop", bundle('b'), web_spec(3))], ObservedState::Ready));
 }
 
 #[test]
