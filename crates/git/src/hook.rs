@@ -145,7 +145,7 @@ impl Hook {
         let tree = self.fetch_complete_tree(&rules).await?.unwrap_or(tree);
         let ticket = self.ticket.take().map_or_else(|| queue::join(&self.request.queue_dir), Ok)?;
         ticket.wait()?;
-        for warning in tree.missing_content_warnings().into_iter().filter(|_| tree.commit == commit.hash) {
+        for warning in tree.missing_content_warnings.iter().filter(|_| tree.commit == commit.hash) {
             self.deployer.warn(&format!("{warning}; push to temps://PROJECT, or use `temps deploy`"));
         }
         let export_dir = tempfile::tempdir_in(&self.request.workspace)?;
@@ -169,7 +169,9 @@ impl Hook {
             Code::Other => Failure { code: Code::Usage, ..failure },
             _ => failure,
         })?;
-        drop((ticket, export_dir));
+        drop(ticket);
+        // Deleting many files takes long. What is left when the hook exits goes with the workspace.
+        std::thread::spawn(move || drop(export_dir));
         self.reported_warnings.extend_from_slice(submission.warnings());
         let deployment = submission.deployment();
         let code = self.deployer.watch(submission, self.wait_until).await?;

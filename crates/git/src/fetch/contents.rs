@@ -68,8 +68,7 @@ struct Contents<'a> {
 
 /// Returns a commit that has the files of the fetched commit, of its submodules and of Git LFS.
 pub(crate) async fn complete(fetched: &FetchedCommit) -> Result<String, Failure> {
-    let repository = std::env::current_dir()?;
-    let stores = ObjectStores { scratch_dir: repository.clone(), repository, submodule_dirs: Vec::new() };
+    let stores = ObjectStores::of_bare(std::env::current_dir()?);
     let (root, commit) = (Remote::open(&fetched.access)?, &fetched.update.commit);
     let mut levels = vec![Level {
         prefix: String::new(),

@@ -10,13 +10,14 @@ use temps_core::model::PREVIEW_ENVIRONMENT;
 use temps_core::text;
 use temps_deploy::{Failure, escape};
 use temps_project::file::{self, ProjectFile};
-use temps_project::{Directory, git, text_file};
+use temps_project::git::{ExternalContent, ObjectStores};
+use temps_project::{Directory, text_file};
 
 use crate::limits::{MAX_PATH_BYTES, RESERVED_DISK_BYTES, TreeSize, free_space};
 
 /// Maximum number of submodules listed in a warning.
 const MAX_LISTED_SUBMODULES: usize = 20;
-/// Maximum length of a git output line, in bytes. Allows for the mode, hash and size that precede the path.
+/// Maximum length of a git output line, in bytes. Git repeats the name of an object that it lacks.
 const MAX_LINE_BYTES: u64 = 2 * MAX_PATH_BYTES as u64;
 
 /// A commit's tree, verified to be within the size limits.
@@ -24,48 +25,27 @@ const MAX_LINE_BYTES: u64 = 2 * MAX_PATH_BYTES as u64;
 pub(super) struct Tree {
     pub(super) commit: String,
     size: TreeSize,
-    submodules: Vec<String>,
+    /// Warnings about content that git stores outside the commit: submodules and LFS files.
+    pub(super) missing_content_warnings: Vec<String>,
 }
 
 impl Tree {
     /// Measures a commit's tree, failing at the first entry that exceeds a limit.
     pub(super) fn measure(commit: &str) -> Result<Self, Failure> {
-        let mut git = GitReader::start(&["ls-tree", "-r", "-t", "-l", "-z", commit])?;
-        let mut tree = Self { commit: commit.to_owned(), size: TreeSize::default(), submodules: Vec::new() };
-        while let Some(line) = git.read_record(0)? {
-            // Each record has the form `MODE TYPE HASH SIZE<tab>PATH`.
-            let (header, path) =
-                line.split_at(line.iter().position(|byte| *byte == b'\t').map_or(0, |tab| tab + 1));
-            let header = String::from_utf8_lossy(header);
-            let bytes = header.split_whitespace().nth(3).and_then(|size| size.parse().ok());
-            tree.size.add(path, bytes.unwrap_or(0)).map_err(|limit| {
-                Failure::usage(format!("the commit is too large to push: it has {limit}")).help(
-                    "remove files that the application does not need, or upload the directory with `temps deploy`",
-                )
-            })?;
-            if header.starts_with("160000 ") && tree.submodules.len() < MAX_LISTED_SUBMODULES {
-                tree.submodules.push(escape(&String::from_utf8_lossy(path)));
-            }
-        }
-        if git.child.wait()?.success() {
-            Ok(tree)
-        } else {
-            Err(Failure::usage("git cannot read the files of the commit"))
-        }
-    }
-
-    /// Returns warnings about content that git stores outside the commit: submodules and LFS files.
-    pub(super) fn missing_content_warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if !self.submodules.is_empty() {
-            warnings.push(format!("submodule files are missing ({})", self.submodules.join(", ")));
-        }
-        let lfs_pointer_pattern = "^version https://git-lfs.github.com/spec/v1$";
-        if git::run(Path::new("."), &["grep", "-q", "-I", "-e", lfs_pointer_pattern, &self.commit]).is_some()
-        {
-            warnings.push("Git LFS files are missing".to_owned());
-        }
-        warnings
+        let (mut size, mut exceeded_limit) = (TreeSize::default(), None);
+        let external = ExternalContent::find(&ObjectStores::of_bare(".".into()), commit, |path, bytes| {
+            size.add(path, bytes).inspect_err(|limit| exceeded_limit = Some(limit.clone()))
+        });
+        let external = external.map_err(|error| match exceeded_limit {
+            Some(limit) => Failure::usage(format!("the commit is too large to push: it has {limit}"))
+                .help("remove files that the application does not need, or upload the directory with `temps deploy`"),
+            None => Failure::usage(error),
+        })?;
+        Ok(Self {
+            commit: commit.to_owned(),
+            size,
+            missing_content_warnings: missing_content_warnings(&external),
+        })
     }
 
     /// Checks out the files under `destination`. Returns a handle to the application's `directory`; paths
@@ -104,6 +84,19 @@ impl Tree {
     }
 }
 
+fn missing_content_warnings(external: &ExternalContent) -> Vec<String> {
+    let submodules: Vec<_> =
+        external.submodules.iter().take(MAX_LISTED_SUBMODULES).map(|s| escape(&s.path)).collect();
+    let mut warnings = Vec::new();
+    if !submodules.is_empty() {
+        warnings.push(format!("submodule files are missing ({})", submodules.join(", ")));
+    }
+    if !external.lfs_files.is_empty() {
+        warnings.push("Git LFS files are missing".to_owned());
+    }
+    warnings
+}
+
 /// Reads `temps.toml` from a directory of a commit and resolves it for previews. Returns the defaults if the
 /// file is missing. Git only follows symlinks that stay within the commit.
 pub(super) fn read_project_file(commit: &str, directory: &str) -> Result<ProjectFile, Failure> {
@@ -137,16 +130,16 @@ fn read_object(name: &str) -> io::Result<(String, Vec<u8>)> {
     }
     let mut git = match IDLE_READER.take() {
         Some(git) => git,
-        None => GitReader::start(&["cat-file", "--batch", "--follow-symlinks"])?,
+        None => GitReader::start()?,
     };
     let stdin = git.child.stdin.as_mut().ok_or(io::ErrorKind::NotConnected)?;
     stdin.write_all(format!("{name}\n").as_bytes()).map_err(io::Error::other)?;
-    let header = String::from_utf8_lossy(&git.read_record(b'\n')?.unwrap_or_default()).into_owned();
+    let header = String::from_utf8_lossy(&git.read_line()?.unwrap_or_default()).into_owned();
     let mut bytes = Vec::new();
     let is_fully_read = match header.rsplit(' ').next().and_then(|word| word.parse::<u64>().ok()) {
         Some(size) => {
             (&mut git.stdout).take(size.min(file::MAX_BYTES)).read_to_end(&mut bytes)?;
-            size <= file::MAX_BYTES && git.read_record(b'\n')?.is_some()
+            size <= file::MAX_BYTES && git.read_line()?.is_some()
         }
         None => header.ends_with(" missing"),
     };
@@ -156,26 +149,30 @@ fn read_object(name: &str) -> io::Result<(String, Vec<u8>)> {
     Ok((header, bytes))
 }
 
-/// A git process whose output is streamed. Killed on drop.
+/// A `git cat-file --batch` process. Killed on drop.
 struct GitReader {
     child: Child,
     stdout: BufReader<ChildStdout>,
 }
 
 impl GitReader {
-    fn start(arguments: &[&str]) -> io::Result<Self> {
+    fn start() -> io::Result<Self> {
         let mut git = Command::new("git");
-        let mut child =
-            git.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let mut child = git
+            .args(["cat-file", "--batch", "--follow-symlinks"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()?;
         let stdout = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::NotConnected)?);
         Ok(Self { child, stdout })
     }
 
-    /// Returns the next record without its terminator, or `None` at end of output.
-    fn read_record(&mut self, terminator: u8) -> io::Result<Option<Vec<u8>>> {
+    /// Returns the next line without its line break, or `None` at end of output.
+    fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
-        let length = (&mut self.stdout).take(MAX_LINE_BYTES).read_until(terminator, &mut line)?;
-        line.pop_if(|last| *last == terminator);
+        let length = (&mut self.stdout).take(MAX_LINE_BYTES).read_until(b'\n', &mut line)?;
+        line.pop_if(|last| *last == b'\n');
         Ok((length > 0).then_some(line))
     }
 }

@@ -16,6 +16,12 @@ pub struct ObjectStores {
 }
 
 impl ObjectStores {
+    /// Returns the stores of a temporary bare repository, which is its own scratch directory.
+    #[must_use]
+    pub fn of_bare(repository: PathBuf) -> Self {
+        Self { scratch_dir: repository.clone(), repository, submodule_dirs: Vec::new() }
+    }
+
     /// Returns the `GIT_ALTERNATE_OBJECT_DIRECTORIES` value that git needs to read the objects created here.
     #[must_use]
     pub fn alternates(&self) -> String {
