@@ -4,7 +4,8 @@
 //! no timestamp while its page is dirty, so the first pass's snapshot leaves out all files that changed recently. Their
 //! content stays in the repository, and is not sent again.
 
-use std::collections::BTreeSet;
+mod changes;
+mod patterns;
 
 use serde_json::Value;
 use temps_core::model::{Millis, Snapshot};
@@ -12,11 +13,11 @@ use temps_ledger::wall_clock;
 
 use crate::Result;
 use crate::restic::{Restic, VOLUMES_DIR, parse_time, short_id};
+use changes::Changes;
+use patterns::Patterns;
 
 /// Linux writes a dirty page back within 35 seconds by default.
 const RECENT: Millis = 60_000;
-/// restic compares every file with every pattern.
-const MAX_PATTERNS: usize = 200;
 const PROBLEM: &str = "cannot save the volumes";
 const LOAD_PROBLEM: &str = "cannot fill the new volumes";
 
@@ -36,16 +37,11 @@ pub(crate) async fn first(restic: &Restic) -> Result<Snapshot> {
         }
     };
     restic.read(PROBLEM, &["ls", "--no-lock", &snapshot.id], on_file).await?;
-    if recent_files.patterns.is_empty() {
+    let exclusions: Vec<_> = recent_files.iter().flat_map(|pattern| ["--exclude", pattern]).collect();
+    if exclusions.is_empty() {
         return Ok(snapshot);
     }
-    let exclusions = recent_files.patterns.iter().flat_map(|pattern| ["--exclude", pattern]);
-    restic
-        .run(
-            PROBLEM,
-            &["rewrite", "--forget", &snapshot.id].into_iter().chain(exclusions).collect::<Vec<_>>(),
-        )
-        .await?;
+    restic.run(PROBLEM, &[&["rewrite", "--forget", &snapshot.id], &exclusions[..]].concat()).await?;
     let rewritten = restic.snapshots().await?.into_iter().find(|listed| listed.has_tag(&tag));
     rewritten.map(|listed| listed.snapshot).ok_or_else(|| missing_snapshot(Ok(())))
 }
@@ -82,35 +78,34 @@ pub(crate) async fn load(restic: &Restic, snapshot: &Snapshot, options: &[&str])
     restic.run(LOAD_PROBLEM, &[&arguments, options].concat()).await
 }
 
-/// Turns volumes that equal `first` into `second`, without reading the files that are the same in both.
+/// Turns volumes that equal `first` into `second`, without visiting the files that are the same in both.
 pub(crate) async fn load_changes(restic: &Restic, first: &Snapshot, second: &Snapshot) -> Result {
-    let mut modified_files = Patterns::default();
-    let mut retyped_paths = Vec::new();
-    let on_change = |change: Value| match (change["modifier"].as_str(), change["path"].as_str()) {
-        (Some(modifier), Some(path)) if modifier.contains('T') && retyped_paths.len() < MAX_PATTERNS => {
-            retyped_paths.push(path.trim_end_matches('/').to_owned());
+    let mut changes = Changes::default();
+    let on_change = |change: Value| {
+        if let (Some(modifier), Some(path)) = (change["modifier"].as_str(), change["path"].as_str()) {
+            changes.add(modifier, path);
         }
-        (Some(modifier), Some(path)) if modifier.contains(['M', '?']) => modified_files.add(path),
-        _ => {}
     };
+    restic.read(LOAD_PROBLEM, &["diff", "--no-lock", "--metadata", &first.id, &second.id], on_change).await?;
+    let Changes { paths, modified_files, retyped_paths, .. } = changes.finish();
     let options = ["--overwrite", "if-changed", "--delete"];
-    let diff = ["diff", "--no-lock", &first.id, &second.id];
-    let (load_result, diff_result) =
-        tokio::join!(load(restic, second, &options), restic.read(LOAD_PROBLEM, &diff, on_change));
-    diff_result?;
-    if load_result.is_err() && !retyped_paths.is_empty() {
+    match load_paths(restic, second, &paths, &options).await {
         // restic cannot replace a tree of directories with a file or link.
-        restic.remove(&retyped_paths).await?;
-        load(restic, second, &options).await?;
-    } else {
-        load_result?;
-    }
-    if modified_files.patterns.is_empty() {
-        return Ok(());
+        Err(_) if !retyped_paths.is_empty() => {
+            restic.remove(&retyped_paths).await?;
+            load_paths(restic, second, &paths, &options).await?;
+        }
+        result => result?,
     }
     // `if-changed` skips a file that was replaced by one with the same size and time.
-    let paths = modified_files.patterns.iter().filter_map(|pattern| pattern.strip_prefix(VOLUMES_DIR));
-    load(restic, second, &paths.flat_map(|path| ["--include", path]).collect::<Vec<_>>()).await
+    load_paths(restic, second, &modified_files, &[]).await
+}
+
+async fn load_paths(restic: &Restic, snapshot: &Snapshot, paths: &Patterns, options: &[&str]) -> Result {
+    let paths =
+        paths.iter().filter_map(|pattern| pattern.strip_prefix(VOLUMES_DIR)).filter(|path| !path.is_empty());
+    let includes: Vec<_> = paths.flat_map(|path| ["--include", path]).collect();
+    if includes.is_empty() { Ok(()) } else { load(restic, snapshot, &[options, &includes].concat()).await }
 }
 
 /// restic may write a snapshot and still fail, if it could not read a file.
@@ -133,53 +128,4 @@ async fn save(restic: &Restic, options: &[&str]) -> (Option<Snapshot>, Result) {
 
 fn missing_snapshot(result: Result) -> String {
     result.err().unwrap_or_else(|| format!("{PROBLEM}: restic wrote no snapshot"))
-}
-
-/// A bounded set of restic patterns that match at least the added paths.
-struct Patterns {
-    patterns: BTreeSet<String>,
-    /// Paths are cut to this many segments.
-    depth: usize,
-}
-
-impl Default for Patterns {
-    fn default() -> Self {
-        Self { patterns: BTreeSet::new(), depth: 16 }
-    }
-}
-
-impl Patterns {
-    fn add(&mut self, path: &str) {
-        let mut pattern = String::new();
-        for c in cut(path, self.depth).chars() {
-            if c.is_ascii_alphanumeric() || "/._-".contains(c) {
-                pattern.push(c);
-            } else if !pattern.ends_with('*') {
-                pattern.push('*');
-            }
-        }
-        self.patterns.insert(pattern);
-        while self.patterns.len() > MAX_PATTERNS && self.depth > 2 {
-            self.depth -= 1;
-            self.patterns = self.patterns.iter().map(|pattern| cut(pattern, self.depth).to_owned()).collect();
-        }
-    }
-}
-
-fn cut(path: &str, depth: usize) -> &str {
-    path.match_indices('/').nth(depth).map_or(path, |(at, _)| &path[..at])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Patterns;
-
-    #[test]
-    fn patterns_cover_odd_names_and_become_directories_when_many() {
-        let mut set = Patterns::default();
-        set.add("/volumes/data/[ü] $x\n.db");
-        assert_eq!(Vec::from_iter(&set.patterns), ["/volumes/data/*x*.db"]);
-        (0..1_000).for_each(|n| set.add(&format!("/volumes/data/uploads/{n}")));
-        assert_eq!(Vec::from_iter(&set.patterns), ["/volumes/data/*x*.db", "/volumes/data/uploads"]);
-    }
 }

@@ -84,6 +84,8 @@ fn volumes_move_files_that_were_replaced_between_the_passes() -> Result {
     };
     write("first")?;
     old.add_uploads("deleted", 1_000_000)?;
+    old.add_uploads("thinned", 1_000_000)?;
+    old.add_uploads("locked", 1_000_000)?;
     fs::create_dir_all(old.uploads.join("tree/branch"))?;
     fs::write(old.uploads.join("tree/branch/leaf"), "leaf")?;
     // Files that are younger are left to the second pass anyway.
@@ -96,9 +98,13 @@ fn volumes_move_files_that_were_replaced_between_the_passes() -> Result {
     fs::rename(old.uploads.join("tree"), old.uploads.join("renamed"))?;
     std::os::unix::fs::symlink("renamed", old.uploads.join("tree"))?;
     fs::remove_dir_all(old.uploads.join("deleted 0"))?;
+    fs::remove_file(old.uploads.join("thinned 0/f\u{f6}to [3].jpg"))?;
+    chown(old.uploads.join("locked 0"), Some(1234), None)?;
     fs::remove_file(hold_file)?;
     check_eq!(stateful::await_task(&cluster, id, TIMEOUT)?["state"], "succeeded", "the move");
-    check_eq!(Data::current(&cluster)?.checksums()?, old.checksums()?, "the uploads");
+    let new = Data::current(&cluster)?;
+    check_eq!(new.checksums()?, old.checksums()?, "the uploads");
+    check_eq!(fs::metadata(new.uploads.join("locked 0"))?.uid(), 1234, "the owner of a directory");
     cluster.close()
 }
 
