@@ -44,8 +44,6 @@ pub struct DeployJob {
     pub accepted: Vec<String>,
     /// Whether to bypass cached layers and local copies of images.
     pub rebuild: bool,
-    /// Whether the job runs on the node that receives its files, as it does for a pushed commit.
-    pub(crate) is_on_node: bool,
     /// The package that caused session affinity to be enabled automatically, if any.
     pub(crate) affinity_package: Option<&'static str>,
     /// Warnings about the application's unmet requirements. They are stored for later display, because nobody
@@ -78,7 +76,6 @@ impl DeployJob {
             image: None,
             accepted: Vec::new(),
             rebuild: false,
-            is_on_node: false,
             affinity_package: None,
             stored_warnings: Vec::new(),
             git_ignored: Default::default(),

@@ -182,7 +182,7 @@ impl Deployer {
             .resolve(preview)?;
         // Restore the environment name that the caller chose. `resolve` names a preview after its branch, but
         // another branch's preview may already have that name.
-        let mut job = DeployJob { environment, accepted, is_on_node: true, ..job };
+        let mut job = DeployJob { environment, accepted, ..job };
         let idempotency_key = &idempotency_key.unwrap_or_else(new_idempotency_key);
         let options = SubmitOptions {
             confirm_mode: ConfirmMode::AssumeYes,

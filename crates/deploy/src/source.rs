@@ -36,7 +36,7 @@ pub(crate) async fn send(
     if client.send(&HasBundleRequest { digest: bundle.digest.clone() }, Api::has_bundle).await?.stored {
         screen.note(&format!("The cluster already has this {kind} ({})", text::bytes(bytes)));
     } else {
-        let (nodes, size) = match delta::upload(client, job, &bundle, screen).await? {
+        let (nodes, size) = match delta::upload(client, &job.project, &bundle, screen).await? {
             Some(sent) => (sent.nodes, format!("{} of {}", text::bytes(sent.bytes), text::bytes(bytes))),
             None => (upload::upload(client, bundle, screen).await?, text::bytes(bytes)),
         };

@@ -31,7 +31,7 @@ pub use error::ClientError;
 pub use join::join;
 pub use login::log_in;
 
-use endpoints::{Connections, Endpoint};
+use endpoints::{Connections, Endpoint, HEAD_START};
 use error::AttemptFailure;
 
 /// gRPC metadata key that carries the idempotency key.
@@ -58,6 +58,7 @@ pub type Api = TempsClient<InterceptedService<Channel, AuthInterceptor>>;
 pub struct Client {
     inner: Arc<Inner>,
     retry_timeout: Duration,
+    head_start: Duration,
     /// Callback for user-facing warnings about retries and stale responses.
     on_warning: fn(&str),
     /// Whether the next request must first check the versions of the nodes.
@@ -98,6 +99,7 @@ impl Client {
         Self {
             inner: Arc::new(inner),
             retry_timeout: RETRY_TIMEOUT,
+            head_start: HEAD_START,
             on_warning: |_| {},
             needs_version_check: Arc::default(),
         }
@@ -115,6 +117,14 @@ impl Client {
     pub fn with_retry_timeout(mut self, retry_timeout: Duration) -> Self {
         self.retry_timeout = retry_timeout;
         self
+    }
+
+    /// Begins with the first endpoint again, and passes over an endpoint only when it has failed. This is for requests
+    /// whose answer depends on the node.
+    #[must_use]
+    pub fn in_order(self) -> Self {
+        self.inner.preferred_endpoint_index.store(0, Ordering::Relaxed);
+        Self { head_start: Duration::MAX, ..self }
     }
 
     /// Returns the fingerprint of the cluster's next CA, once a node has announced a CA rotation.
@@ -222,7 +232,7 @@ impl Client {
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let preferred_index = self.inner.preferred_endpoint_index.load(Ordering::Relaxed);
-        let mut connections = Connections::new(&self.inner.endpoints, preferred_index);
+        let mut connections = Connections::new(&self.inner.endpoints, preferred_index, self.head_start);
         let mut most_informative_failure = None;
         let mut stale_response: Option<StaleResponse<T>> = None;
         loop {

@@ -12,7 +12,6 @@ use temps_wire::proto::{BundleBase, BundleDeltaChunk, GetBundleBaseRequest};
 
 use super::upload::{stream_chunks, with_progress_bar};
 use crate::connection::is_outage;
-use crate::job::DeployJob;
 use crate::screen::{Screen, escape};
 
 pub(super) struct SentDelta {
@@ -24,15 +23,14 @@ pub(super) struct SentDelta {
 /// Uploads a bundle as a delta. Returns `None` if the caller must upload the whole bundle.
 pub(super) async fn upload(
     client: &Client,
-    job: &DeployJob,
+    project: &str,
     bundle: &Bundle,
     screen: &mut Screen,
 ) -> Result<Option<SentDelta>, ClientError> {
-    // On the node itself, computing and applying a delta takes longer than sending everything.
-    if job.is_on_node || bundle.bytes < delta::MIN_BUNDLE_BYTES {
+    if bundle.bytes < delta::MIN_BUNDLE_BYTES {
         return Ok(None);
     }
-    let request = GetBundleBaseRequest { project: job.project.clone() };
+    let request = GetBundleBaseRequest { project: project.to_owned() };
     let base = match client.send(&request, Api::get_bundle_base).await {
         Ok(base) if !base.digest.is_empty() => base,
         Err(error) if is_outage(&error) => return Err(error),

@@ -14,6 +14,8 @@ const MAX_REFERENCE_LEN: usize = 512;
 /// Asks the cluster to resolve `reference` to an image ID.
 pub async fn look_up_image(client: &Client, reference: &str) -> Result<ResolveImageResponse, Failure> {
     validate_reference(reference)?;
+    // A node prefers its own image, and other nodes may have an older one with the same tag.
+    let client = client.clone().in_order();
     Ok(client.send(&ResolveImageRequest { reference: reference.to_owned() }, Api::resolve_image).await?)
 }
 

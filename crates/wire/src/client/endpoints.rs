@@ -16,7 +16,7 @@ use crate::connect::{Dialer, NodeKeys};
 /// Timeout for TCP connect plus TLS handshake; the cluster may be on another continent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an endpoint connects alone, before the next one joins it. `git push` may wait this long twice.
-const HEAD_START: Duration = Duration::from_millis(125);
+pub(super) const HEAD_START: Duration = Duration::from_millis(125);
 /// Keep-alive interval. A connection that is silent for two intervals is dropped.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -56,15 +56,16 @@ type Connection = (usize, Result<Channel, Status>);
 /// request to one endpoint at a time.
 pub(super) struct Connections<'a> {
     endpoints: &'a [Endpoint],
+    head_start: Duration,
     /// The indexes that have not been yielded. Those that are connecting come first.
     remaining: Vec<usize>,
     connecting: FuturesUnordered<BoxFuture<'a, Connection>>,
 }
 
 impl<'a> Connections<'a> {
-    pub(super) fn new(endpoints: &'a [Endpoint], first: usize) -> Self {
+    pub(super) fn new(endpoints: &'a [Endpoint], first: usize, head_start: Duration) -> Self {
         let remaining = (first..first + endpoints.len()).map(|index| index % endpoints.len()).collect();
-        Self { endpoints, remaining, connecting: FuturesUnordered::new() }
+        Self { endpoints, head_start, remaining, connecting: FuturesUnordered::new() }
     }
 
     pub(super) async fn next(&mut self) -> Option<Connection> {
@@ -74,7 +75,7 @@ impl<'a> Connections<'a> {
             };
             let endpoint = &self.endpoints[index];
             self.connecting.push(Box::pin(async move { (index, endpoint.connect().await) }));
-            if let Ok(connection) = tokio::time::timeout(HEAD_START, self.connecting.next()).await {
+            if let Ok(connection) = tokio::time::timeout(self.head_start, self.connecting.next()).await {
                 break connection?;
             }
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use temps_identity::token::Fingerprint;
 
 use super::ClientError;
-use super::endpoints::{Connections, Endpoint};
+use super::endpoints::{Connections, Endpoint, HEAD_START};
 use super::error::AttemptFailure;
 use crate::proto::login_client::LoginClient;
 use crate::proto::{LogInRequest, LogInResponse};
@@ -22,7 +22,7 @@ pub async fn log_in(
     let mut error = ClientError::Unreachable { message: "no node is configured".to_owned() };
     let endpoints: Vec<_> =
         endpoints.iter().map(|address| Endpoint::new(address, cluster, Arc::default())).collect();
-    let mut connections = Connections::new(&endpoints, 0);
+    let mut connections = Connections::new(&endpoints, 0, HEAD_START);
     while let Some((_, channel)) = connections.next().await {
         let attempt = async { LoginClient::new(channel?).log_in(request.clone()).await };
         error = match attempt.await.map_err(AttemptFailure::from) {

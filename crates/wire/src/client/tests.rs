@@ -5,7 +5,7 @@ use temps_core::model::NodeId;
 use tokio::net::{TcpListener, TcpSocket};
 use tonic::service::Routes;
 
-use super::{Client, ClientError, join};
+use super::{Client, ClientError, HEAD_START, join};
 use crate::proto::{JoinRequest, WhoAmIRequest};
 use crate::serve::serve;
 use crate::testing::without_timers;
@@ -102,6 +102,23 @@ async fn slow_endpoint_is_still_used_after_the_others_have_failed() {
     });
     let client = Client::new(addresses.to_vec(), &token);
     assert!(matches!(who_am_i_error(&client).await, ClientError::Unsupported { .. }));
+    assert_eq!(client.endpoint(), Some(addresses[0].as_str()));
+}
+
+#[tokio::test]
+async fn client_in_order_returns_to_a_first_endpoint_that_was_slow() {
+    let (identity, token) = identity_and_token();
+    let slow_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = [slow_listener.local_addr().unwrap().to_string(), start_server(identity.clone()).await];
+    let client = Client::new(addresses.to_vec(), &token);
+    who_am_i_error(&client).await;
+    assert_eq!(client.endpoint(), Some(addresses[1].as_str()));
+    tokio::spawn(async move {
+        tokio::time::sleep(2 * HEAD_START).await;
+        serve(slow_listener, &identity, Arc::default(), Routes::default(), std::future::pending()).await
+    });
+    let client = client.in_order();
+    who_am_i_error(&client).await;
     assert_eq!(client.endpoint(), Some(addresses[0].as_str()));
 }
 

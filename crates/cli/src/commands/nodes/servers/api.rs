@@ -41,7 +41,8 @@ impl NodeApi {
         let endpoints = vec![listener.local_addr()?.to_string(), machine.endpoint(local.port())];
         let mut tunnel = JoinSet::new();
         tunnel.spawn(forward_connections(listener, machine.ssh.forward(&local.to_string())));
-        Ok(Self { client: Client::new(endpoints.clone(), token), endpoints, _tunnel: tunnel })
+        // Behind a shared address, the API port may lead to another node.
+        Ok(Self { client: Client::new(endpoints.clone(), token).in_order(), endpoints, _tunnel: tunnel })
     }
 
     /// Connects to `machine`, and returns the node that runs on it with its view of the cluster's status. Fails if
