@@ -14,6 +14,8 @@ pub(crate) const MAX_TREE_ENTRIES: u64 = 1_000_000;
 pub(crate) const MAX_DIRECTORY_DEPTH: usize = 128;
 /// Maximum path length. Linux cannot open longer paths.
 pub(crate) const MAX_PATH_BYTES: usize = 4_096;
+/// Maximum total length of the paths in one commit, which may all be kept in memory.
+const MAX_TOTAL_PATH_BYTES: u64 = 128 << 20;
 /// Maximum number of concurrent pushes per project on one node.
 pub(crate) const MAX_CONCURRENT_PUSHES: usize = 32;
 /// Maximum number of refs that one push updates or deletes.
@@ -38,6 +40,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 4_096;
 pub(crate) struct TreeSize {
     entries: u64,
     bytes: u64,
+    path_bytes: u64,
 }
 
 impl TreeSize {
@@ -45,12 +48,15 @@ impl TreeSize {
     pub(crate) fn add(&mut self, path: &[u8], bytes: u64) -> Result<(), String> {
         self.entries += 1;
         self.bytes = self.bytes.saturating_add(bytes);
+        self.path_bytes += path.len() as u64;
         if self.entries > MAX_TREE_ENTRIES {
             Err(format!("more than {MAX_TREE_ENTRIES} files and directories"))
         } else if self.bytes > MAX_TREE_BYTES {
             Err(format!("more than {} of files", text::bytes(MAX_TREE_BYTES)))
         } else if path.len() > MAX_PATH_BYTES {
             Err(format!("a path of more than {MAX_PATH_BYTES} bytes"))
+        } else if self.path_bytes > MAX_TOTAL_PATH_BYTES {
+            Err(format!("paths of more than {} in total", text::bytes(MAX_TOTAL_PATH_BYTES)))
         } else if path.split(|byte| *byte == b'/').count() > MAX_DIRECTORY_DEPTH {
             Err(format!("more than {MAX_DIRECTORY_DEPTH} levels of directories"))
         } else {
@@ -72,16 +78,19 @@ pub(crate) fn free_space(directory: &std::path::Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_DIRECTORY_DEPTH, MAX_TREE_BYTES, MAX_TREE_ENTRIES, TreeSize};
+    use super::{MAX_DIRECTORY_DEPTH, MAX_TOTAL_PATH_BYTES, MAX_TREE_BYTES, MAX_TREE_ENTRIES, TreeSize};
 
     #[test]
     fn rejects_tree_just_past_each_limit() {
-        let mut many_files = TreeSize { entries: MAX_TREE_ENTRIES - 1, bytes: 0 };
+        let mut many_files = TreeSize { entries: MAX_TREE_ENTRIES - 1, ..TreeSize::default() };
         assert_eq!(many_files.add(b"a", 1), Ok(()));
         assert!(many_files.add(b"b", 1).unwrap_err().contains("1000000 files"));
         let mut large_files = TreeSize::default();
         assert_eq!(large_files.add(b"a", MAX_TREE_BYTES), Ok(()));
         assert!(large_files.add(b"b", 1).unwrap_err().contains("of files"));
+        let mut long_paths = TreeSize { path_bytes: MAX_TOTAL_PATH_BYTES - 1, ..TreeSize::default() };
+        assert_eq!(long_paths.add(b"a", 0), Ok(()));
+        assert!(long_paths.add(b"b", 0).unwrap_err().contains("in total"));
         let nested_path = |levels| vec!["d"; levels].join("/");
         assert_eq!(TreeSize::default().add(nested_path(MAX_DIRECTORY_DEPTH).as_bytes(), 0), Ok(()));
         assert!(
