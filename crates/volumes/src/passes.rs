@@ -78,22 +78,47 @@ pub(crate) async fn load(restic: &Restic, snapshot: &Snapshot, options: &[&str])
     restic.run(LOAD_PROBLEM, &[&arguments, options].concat()).await
 }
 
-/// Turns volumes that equal `first` into `second`, without visiting the files that are the same in both.
-pub(crate) async fn load_changes(restic: &Restic, first: &Snapshot, second: &Snapshot) -> Result {
-    let mut changes = Changes::default();
+/// The snapshot with which a move has filled its new volumes.
+pub(crate) struct Loaded {
+    snapshot: Snapshot,
+    has_hard_links: bool,
+}
+
+impl Loaded {
+    pub(crate) async fn inspect(restic: &Restic, snapshot: Snapshot) -> Result<Self> {
+        Ok(Self { has_hard_links: restic.has_hard_links(&snapshot).await?, snapshot })
+    }
+}
+
+/// Turns volumes that equal `first` into `second`, without reading the files that are the same in both. It does not even
+/// visit them, unless there are hard links: restic links only the names that it restores together.
+pub(crate) async fn load_changes(restic: &Restic, first: &Loaded, second: &Snapshot) -> Result {
+    let (mut changes, mut is_complete) = (Changes::default(), false);
     let on_change = |change: Value| {
+        is_complete = change["message_type"] == "statistics";
         if let (Some(modifier), Some(path)) = (change["modifier"].as_str(), change["path"].as_str()) {
             changes.add(modifier, path);
         }
     };
-    restic.read(LOAD_PROBLEM, &["diff", "--no-lock", "--metadata", &first.id, &second.id], on_change).await?;
+    restic
+        .read(LOAD_PROBLEM, &["diff", "--no-lock", "--metadata", &first.snapshot.id, &second.id], on_change)
+        .await?;
+    if !is_complete {
+        return Err(format!("{LOAD_PROBLEM}: restic's list of the changes is incomplete"));
+    }
     let Changes { paths, modified_files, retyped_paths, .. } = changes.finish();
     let options = ["--overwrite", "if-changed", "--delete"];
-    match load_paths(restic, second, &paths, &options).await {
+    let load_changed_paths = || async {
+        match first.has_hard_links {
+            true => load(restic, second, &options).await,
+            false => load_paths(restic, second, &paths, &options).await,
+        }
+    };
+    match load_changed_paths().await {
         // restic cannot replace a tree of directories with a file or link.
         Err(_) if !retyped_paths.is_empty() => {
             restic.remove(&retyped_paths).await?;
-            load_paths(restic, second, &paths, &options).await?;
+            load_changed_paths().await?;
         }
         result => result?,
     }

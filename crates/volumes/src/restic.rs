@@ -12,6 +12,7 @@ use temps_core::model::{Snapshot, TaskKind};
 use temps_core::volumes;
 
 use crate::keys::{StoredKeys, TemporaryKey};
+use crate::passes::Loaded;
 use crate::relay::{Relay, SOCKET_NAME};
 use crate::stages::Stage;
 use crate::{Result, engine_error, image, jail, location};
@@ -49,8 +50,8 @@ pub(crate) struct Restic {
     /// The mounted volumes: maps each volume's name in `[volumes]` to its name in the container engine.
     volumes: BTreeMap<String, String>,
     place: String,
-    /// The snapshot with which this container has filled its volumes.
-    pub(crate) loaded: Option<Snapshot>,
+    /// What this container has filled its volumes with.
+    pub(crate) loaded: Option<Loaded>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,6 +194,21 @@ impl Restic {
         self.read("cannot list the backups", &["snapshots", "--no-lock"], on_value).await?;
         snapshots.sort_by_key(|listed: &Listed| std::cmp::Reverse(listed.snapshot.taken_at));
         Ok(snapshots)
+    }
+
+    /// Returns whether a file of the snapshot has several names.
+    pub(crate) async fn has_hard_links(&self, snapshot: &Snapshot) -> Result<bool> {
+        // Only ncdu's format has the number of links. It has a line for each file.
+        let (mut has_links, mut is_complete) = (false, false);
+        let on_line = |line: &[u8]| {
+            let line = line.trim_ascii();
+            let file = serde_json::from_slice::<Value>(line.strip_suffix(b",").unwrap_or(line));
+            has_links |= file.is_ok_and(|file| file["nlink"].as_u64() > Some(1));
+            is_complete = line == b"]";
+        };
+        let command = self.command(&["restic", "--quiet", "ls", "--ncdu", "--no-lock", &snapshot.id]);
+        self.check("cannot list the copied files", command, on_line).await?;
+        Ok(has_links || !is_complete)
     }
 
     /// Writes the volumes to the disk, so that they survive a power loss.

@@ -152,7 +152,9 @@ impl Stage<'_> {
             // files can remain from an attempt before this node restarted, or from a rehearsed recovery.
             _ => passes::load(restic, &snapshot, &["--delete"]).await?,
         }
-        restic.loaded = Some(snapshot.clone());
+        if self.task.kind == TaskKind::Move && self.task.stage == TaskStage::Loading {
+            restic.loaded = Some(passes::Loaded::inspect(restic, snapshot.clone()).await?);
+        }
         restic.sync().await.map(|()| snapshot)
     }
 

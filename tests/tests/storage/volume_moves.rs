@@ -108,6 +108,31 @@ fn volumes_move_files_that_were_replaced_between_the_passes() -> Result {
     cluster.close()
 }
 
+/// Renaming a directory changes nothing about the other name of a file in it.
+#[test]
+#[ignore = "needs Docker"]
+fn volumes_move_a_hard_link_that_was_renamed_between_the_passes() -> Result {
+    let cluster = stateful::start_cluster("15s")?;
+    stateful::deploy(&cluster, &[])?;
+    let old = Data::current(&cluster)?;
+    fs::create_dir(old.uploads.join("album"))?;
+    fs::write(old.uploads.join("photo"), "photo")?;
+    fs::hard_link(old.uploads.join("photo"), old.uploads.join("album/photo"))?;
+    // Files that are younger are left to the second pass anyway.
+    wait::sleep(Duration::from_secs(61))?;
+    let target = (old.node + 1) % 3;
+    let hold_file = stateful::hold_restic(&cluster, target, "restore")?;
+    let id = stateful::start_task(&cluster, &["move", "--to", &cluster.nodes[target].name])?;
+    stateful::await_held_restic(&cluster, target)?;
+    fs::rename(old.uploads.join("album"), old.uploads.join("holidays"))?;
+    fs::remove_file(hold_file)?;
+    check_eq!(stateful::await_task(&cluster, id, TIMEOUT)?["state"], "succeeded", "the move");
+    let new = Data::current(&cluster)?;
+    let inode = |path: &str| fs::metadata(new.uploads.join(path)).map(|metadata| metadata.ino());
+    check_eq!(inode("holidays/photo")?, inode("photo")?, "the inode");
+    cluster.close()
+}
+
 #[test]
 #[ignore = "needs Docker"]
 fn volumes_refuse_unsafe_tasks_and_keep_owners_and_holes() -> Result {
