@@ -20,7 +20,7 @@ fn as_ben(cluster: &Cluster, script: &str) -> Result<CliOutput> {
 /// Returns the command that the Account page shows.
 fn login_command(cluster: &Cluster, cookie: &str) -> Result<String> {
     let page = connect(cluster, 0)?.send(http::Method::GET, "/account", &[("cookie", cookie)], "")?;
-    Ok(format!("temps login{}", value_after(&page, "<code>temps login")))
+    Ok(format!("temps login{}", value_after(&page, ">temps login")))
 }
 
 #[test]
