@@ -57,7 +57,7 @@ fn containers_of_a_drill_serve_but_reach_no_other_machine() -> Result {
     let address = mail_service.local_addr()?;
     let (ip, port) = (address.ip(), address.port());
     let probe =
-        format!("/busybox nc -w 5 {ip} {port} -e /busybox true 2>&- && echo reached || echo confined");
+        format!("/busybox nc -w 5 {ip} {port} -e /busybox true 2>/dev/null && echo reached || echo confined");
     let check_probes = |cluster: &Cluster, expected: &str| -> Result {
         for command in ["exec", "run"] {
             let output =
