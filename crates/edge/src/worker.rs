@@ -37,6 +37,7 @@ use crate::client::requests::request_id::IdGenerator;
 use crate::client::spool::SpoolSpace;
 use crate::counters::{CounterHandle, ShardedCounter};
 use crate::process::config::Limits;
+use crate::routing::lookup::RouteLookup;
 use crate::routing::table::{
     CompiledTable, Instance, Peer, PendingForwards, Route, TableUpdate, Uptime, Withdrawal,
 };
@@ -115,6 +116,7 @@ pub(crate) struct Worker {
     pub(crate) http2_builder: http2::Builder<LocalExecutor>,
     pub(crate) request_ids: IdGenerator,
     table: RefCell<Option<Arc<CompiledTable>>>,
+    table_seq: Cell<u64>,
     pools: RefCell<HashMap<u64, Rc<Pool>>>,
     counters: RefCell<HashMap<EnvironmentId, Rc<CounterHandle>>>,
     peer_links_by_node: RefCell<HashMap<NodeId, Rc<PeerLink>>>,
@@ -165,6 +167,7 @@ impl Worker {
             http2_builder,
             request_ids: IdGenerator::new(),
             table: RefCell::default(),
+            table_seq: Cell::new(0),
             pools: RefCell::default(),
             counters: RefCell::default(),
             peer_links_by_node: RefCell::default(),
@@ -209,9 +212,9 @@ impl Worker {
         self.table.borrow().as_ref().is_some_and(|table| table.hosts.mounts(host).is_some())
     }
 
-    /// Calls `f` with the route for `host` and `path`, if there is one.
-    pub(crate) fn with_route<T>(&self, host: &str, path: &str, f: impl FnOnce(&Route) -> T) -> Option<T> {
-        self.table.borrow().as_ref()?.find(host, path).map(f)
+    /// Calls `f` with a request's route, if there is one.
+    pub(crate) fn with_route<T>(&self, lookup: &RouteLookup<'_>, f: impl FnOnce(&Route) -> T) -> Option<T> {
+        lookup.route(self.table.borrow().as_ref()?, self.table_seq.get()).map(f)
     }
 
     /// See [`CompiledTable::is_peer`].
@@ -269,6 +272,7 @@ impl Worker {
         // The control thread holds the last reference to the old routing table, so freeing it never stalls a
         // request.
         *self.table.borrow_mut() = Some(table);
+        self.table_seq.set(seq);
         self.table_changed.notify_waiters();
         let mut pools = self.pools.borrow_mut();
         for (uid, withdrawal) in withdrawals {

@@ -19,6 +19,7 @@ use crate::assets::recent::{Pace, ServedRequest};
 use crate::client::attempts::{Attempts, UpstreamResponse};
 use crate::counters::CounterHandle;
 use crate::routing::access::Requester;
+use crate::routing::lookup::RouteLookup;
 use crate::upstream::call::Call;
 use crate::worker::{RouteDecision, Worker};
 
@@ -34,8 +35,7 @@ pub(crate) struct AssetMiss<'a> {
     pub(crate) worker: &'a Rc<Worker>,
     pub(crate) counters: &'a CounterHandle,
     pub(crate) requester: &'a Requester<'a>,
-    /// Host and path as the client sent them.
-    pub(crate) route: (&'a str, &'a str),
+    pub(crate) lookup: &'a RouteLookup<'a>,
 }
 
 /// Result of trying to recover from a miss.
@@ -97,10 +97,9 @@ impl AssetMiss<'_> {
         let kind = name::kind(&path);
         let hash_likelihood = kind.map_or(HashLikelihood::No, |_| name::hash_likelihood(&path));
         let is_asset = is_asset(kind, hash_likelihood, &call.headers);
-        let (host, route_path) = self.route;
         let route = self
             .worker
-            .with_route(host, route_path, |route| (route.archives.clone(), route.has_multiple_releases()));
+            .with_route(self.lookup, |route| (route.archives.clone(), route.has_multiple_releases()));
         let (archives, has_multiple_releases) = route.unwrap_or_default();
         let archives = if kind.is_some() { &archives[..] } else { &[] };
 
@@ -118,7 +117,7 @@ impl AssetMiss<'_> {
             return Recovery::Archived(headers, body);
         }
 
-        let regression = to_visit(self.worker, host, call, &upstream)
+        let regression = to_visit(self.worker, self.lookup.host, call, &upstream)
             .filter(|visit| self.counters.recent_urls().record_not_found(*visit));
         let was_served = regression.is_some();
         // Hashed file names are expected to change between releases.
@@ -156,7 +155,7 @@ impl AssetMiss<'_> {
         attempts.tried_targets.releases.push(release);
         while !attempts.is_final {
             let decision = self.worker.choose_other_release(
-                self.route,
+                self.lookup,
                 (&call.headers, self.requester),
                 &mut attempts.tried_targets,
             );

@@ -41,6 +41,7 @@ use super::network::Network;
 use super::service;
 use crate::http1::buffered::BufferedConn;
 use crate::http1::server::{Handoff, Http1Session};
+use crate::upstream::write_batch::WriteBatch;
 use crate::worker::{Registration, Worker};
 
 const PHASE_IDLE: u8 = 0;
@@ -436,12 +437,12 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + AsTcpStream + Unpin + Send
             request.map(Into::into),
         ))
     });
-    let io = TokioIo::new(io);
     let result = if is_http2 {
+        let io = TokioIo::new(WriteBatch::new(io));
         let serve_future = pin!(worker.http2_builder.serve_connection(io, service));
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     } else {
-        let serve_future = pin!(http1_builder().serve_connection(io, service).with_upgrades());
+        let serve_future = pin!(http1_builder().serve_connection(TokioIo::new(io), service).with_upgrades());
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     };
     if let Some(Err(error)) = result {

@@ -40,6 +40,7 @@ use crate::http1::body::Incoming;
 use crate::outcome::Fault;
 use crate::routing::access::{self, Requester};
 use crate::routing::affinity::Session;
+use crate::routing::lookup::RouteLookup;
 use crate::routing::pick::Exclusions;
 use crate::routing::table::Route;
 use crate::upstream::call::Call;
@@ -60,15 +61,16 @@ pub(crate) async fn serve(
     let context = RequestContext::new(&worker, &client, &request);
     let host = RequestedHost::from_request(&request)
         .map(|host| host.with_internal_host(client.internal_host.as_ref()));
-    let negotiation =
-        host.as_ref().ok().and_then(|host| compression::negotiate(&worker, host.name(), &request));
+    let uri = request.uri().clone();
+    let lookup = RouteLookup::new(host.as_ref().map_or("", RequestedHost::name), uri.path());
+    let negotiation = host.as_ref().ok().and_then(|_| compression::negotiate(&worker, &lookup, &request));
     let requester = Requester::from_client(&client, &request);
     let mut response = match (health::health_check_reply(&worker, &request, &host), &host) {
         (Some(reply), _) => discard_request(request, context.reply(&reply, "", active_request)),
         (None, Ok(host)) if webhooks::is_webhook(&request) => {
             Box::pin(webhooks::forward(&worker, &client, host, &context, active_request, request)).await
         }
-        (None, Ok(host)) => match admit(&worker, &client, &requester, host, &request) {
+        (None, Ok(host)) => match admit(&worker, &client, &requester, (host, &lookup), &request) {
             Err((reply, delay)) => {
                 if let Some(delay) = delay {
                     Box::pin(tokio::time::sleep(delay)).await;
@@ -76,8 +78,15 @@ pub(crate) async fn serve(
                 discard_request(request, context.reply(&reply, host.display_name(), active_request))
             }
             Ok(response_rules) => {
-                let mut response =
-                    respond(&worker, &client, host, (&context, &requester), active_request, request).await;
+                let mut response = respond(
+                    &worker,
+                    &client,
+                    (host, &lookup),
+                    (&context, &requester),
+                    active_request,
+                    request,
+                )
+                .await;
                 if let Some(response_rules) = response_rules {
                     response_rules.apply(host, &mut response);
                 }
@@ -103,10 +112,10 @@ fn admit(
     worker: &Worker,
     client: &Client,
     requester: &Requester<'_>,
-    host: &RequestedHost,
+    (host, lookup): (&RequestedHost, &RouteLookup<'_>),
     request: &Request<Incoming>,
 ) -> Result<Option<ResponseRules>, (LocalReply, Option<Duration>)> {
-    if let Some(reply) = tls::challenge_or_redirect(worker, client, host.name(), request) {
+    if let Some(reply) = tls::challenge_or_redirect(worker, client, lookup, request) {
         return Err((reply, None));
     }
     let admit_to = |route: &Route| {
@@ -119,7 +128,7 @@ fn admit(
             None => Ok(ResponseRules::for_request(route, client, requester, request.headers())),
         }
     };
-    worker.with_route(host.name(), request.uri().path(), admit_to).unwrap_or(Ok(None))
+    worker.with_route(lookup, admit_to).unwrap_or(Ok(None))
 }
 
 /// Inserts the path `/` into a target that has a query but no path, such as `http://a.example?b`.
@@ -140,7 +149,7 @@ fn add_root_path(uri: &mut Uri) {
 async fn respond(
     worker: &Rc<Worker>,
     client: &Client,
-    host: &RequestedHost,
+    (host, lookup): (&RequestedHost, &RouteLookup<'_>),
     (context, requester): (&RequestContext, &Requester<'_>),
     active_request: ActiveRequest,
     mut request: Request<Incoming>,
@@ -150,7 +159,6 @@ async fn respond(
     let mut headers = parts.headers;
     let mut options = sanitize_request(&mut headers, client);
     let origin = insert_forwarding_headers(&mut headers, client, &host.header, &context.id);
-    let (hostname, path) = (host.name(), parts.uri.path());
     let begin_buffering = |route: &Route| {
         let is_enabled = route.maintenance.is_none()
             && route.options.as_ref().is_some_and(|options| upload_buffer::is_wanted(&incoming, options))
@@ -159,7 +167,7 @@ async fn respond(
     };
     if !incoming.is_end_stream()
         && !is_grpc(&headers)
-        && let Some(pending) = worker.with_route(hostname, path, begin_buffering).flatten()
+        && let Some(pending) = worker.with_route(lookup, begin_buffering).flatten()
     {
         let sender = real_ip(&headers).unwrap_or(client.ip);
         let (space, timeout) = (&worker.shared.spool_space, worker.limits.body_timeout);
@@ -184,8 +192,7 @@ async fn respond(
         let new_uri = admission::rewrite_uri(route, requester, &parts.uri, &mut headers);
         (withheld_from, new_uri, Session::from_request(route, &parts.uri, &headers))
     };
-    let (withheld_from, new_uri, session) =
-        worker.with_route(hostname, path, apply_route).unwrap_or_default();
+    let (withheld_from, new_uri, session) = worker.with_route(lookup, apply_route).unwrap_or_default();
     let uri = new_uri.as_ref().unwrap_or(&parts.uri);
     let mut call = Call::new(parts.method, uri, headers, incoming, &options, upgrade);
     call.origin = origin;
@@ -201,11 +208,11 @@ async fn respond(
     }
 
     let mut attempts = Attempts::default();
-    let hedge = Hedge { worker, requester, route: (hostname, path) };
+    let hedge = Hedge { worker, requester, lookup };
     let upload = call.upload.clone();
     let mut pending = PendingRequest::new(&call, &parts.uri, &context.id, upload.as_deref());
     let local_response = loop {
-        let upstream = match worker.choose(hostname, path, (&call, requester), &mut attempts.tried_targets) {
+        let upstream = match worker.choose(lookup, (&call, requester), &mut attempts.tried_targets) {
             RouteDecision::Denied(denial) => {
                 break context.reply(&denial.into(), host.display_name(), active_request);
             }
@@ -233,7 +240,7 @@ async fn respond(
             RouteDecision::Unavailable(counters) => {
                 pending.accept(&counters);
                 let should_retry = attempts.failure.is_none()
-                    && Box::pin(attempts.waiter.wait(worker, &counters, (hostname, path))).await;
+                    && Box::pin(attempts.waiter.wait(worker, &counters, lookup)).await;
                 attempts.counters = Some(counters);
                 if should_retry {
                     // No application has received the request, and targets that refused it may have
@@ -291,7 +298,7 @@ async fn respond(
         let instance = session.and_then(|_| upstream.instance(worker));
         match &attempts.counters {
             Some(counters) if miss::is_file_missing(&call, &upstream.response) => {
-                let miss = AssetMiss { worker, counters, requester, route: (hostname, path) };
+                let miss = AssetMiss { worker, counters, requester, lookup };
                 upstream = match Box::pin(miss.recover(&mut call, upstream)).await {
                     Recovery::Upstream(upstream) => *upstream,
                     Recovery::Archived(headers, body) => {
@@ -305,11 +312,11 @@ async fn respond(
                 // measured time includes the failed attempt.
                 let pace = match pending.pace() {
                     Pace::Slow if call.retries() > 0 => {
-                        counters.recent_urls().pace(hostname, call.path()).unwrap_or(Pace::Slow)
+                        counters.recent_urls().pace(lookup.host, call.path()).unwrap_or(Pace::Slow)
                     }
                     pace => pace,
                 };
-                miss::record_served(worker, counters, hostname, &call, (&upstream, pace));
+                miss::record_served(worker, counters, lookup.host, &call, (&upstream, pace));
             }
             None => {}
         }

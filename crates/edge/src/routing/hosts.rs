@@ -12,9 +12,14 @@ use tracing::warn;
 pub(crate) struct RouteMount {
     /// The path prefix, without a trailing `/`. Empty if it matches all paths.
     prefix: Box<str>,
+    position: RoutePosition,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RoutePosition {
     pub(super) environment: EnvironmentId,
     /// Index into the environment's routes.
-    pub(super) route_index: usize,
+    pub(super) index: usize,
 }
 
 impl RouteMount {
@@ -54,9 +59,9 @@ impl HostIndex {
         previous.eq(current)
     }
 
-    /// Returns the longest-prefix mount that matches `host` and `path`.
-    pub(crate) fn find(&self, host: &str, path: &str) -> Option<&RouteMount> {
-        self.mounts(host)?.iter().find(|mount| mount.matches_path(path))
+    /// Returns the route with the longest prefix that matches `host` and `path`.
+    pub(super) fn find(&self, host: &str, path: &str) -> Option<RoutePosition> {
+        Some(self.mounts(host)?.iter().find(|mount| mount.matches_path(path))?.position)
     }
 
     /// Returns the mounts of `host`, falling back to a wildcard.
@@ -79,7 +84,10 @@ impl HostIndex {
             if mounts.iter().any(|mount| &*mount.prefix == prefix) {
                 warn!(%environment, prefix, "another environment already serves this host and path; skipping the route");
             } else {
-                mounts.push(RouteMount { prefix: prefix.into(), environment, route_index });
+                mounts.push(RouteMount {
+                    prefix: prefix.into(),
+                    position: RoutePosition { environment, index: route_index },
+                });
             }
         }
     }

@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod affinity;
 pub(crate) mod compile;
 pub(crate) mod hosts;
+pub(crate) mod lookup;
 pub(crate) mod outlier;
 pub(crate) mod pick;
 pub(crate) mod reach;

@@ -264,9 +264,9 @@ impl CompiledTable {
         self.peers.values().any(|peer| peer.lost_us_at.load(Ordering::Relaxed) > self.index)
     }
 
+    #[cfg(test)]
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Route> {
-        let mount = self.hosts.find(host, path)?;
-        self.routes(mount.environment).get(mount.route_index)
+        super::lookup::RouteLookup::new(host, path).route(self, 0)
     }
 
     pub(crate) fn routes(&self, environment: EnvironmentId) -> &[Route] {

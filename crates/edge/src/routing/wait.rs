@@ -7,6 +7,7 @@ use temps_core::volumes::MAX_REQUEST_WAIT;
 use tokio::time::{Instant, timeout_at};
 
 use crate::counters::CounterHandle;
+use crate::routing::lookup::RouteLookup;
 use crate::routing::table::Route;
 use crate::worker::Worker;
 
@@ -39,9 +40,9 @@ impl Waiter {
         &mut self,
         worker: &Worker,
         counters: &Rc<CounterHandle>,
-        (host, path): (&str, &str),
+        lookup: &RouteLookup<'_>,
     ) -> bool {
-        let (timeout, max_queued) = limits(worker, host, path);
+        let (timeout, max_queued) = limits(worker, lookup);
         let now = Instant::now();
         let deadline = match &self.0 {
             Some(slot) => slot.deadline,
@@ -62,10 +63,10 @@ impl Waiter {
 }
 
 /// Returns how long a request of a route may wait, and how many.
-fn limits(worker: &Worker, host: &str, path: &str) -> (Duration, u64) {
+fn limits(worker: &Worker, lookup: &RouteLookup<'_>) -> (Duration, u64) {
     let flags = |route: &Route| route.options.as_ref().map(|options| (options.long_wait, options.preview));
     let timeout = worker.limits.wait_timeout;
-    match worker.with_route(host, path, flags).flatten() {
+    match worker.with_route(lookup, flags).flatten() {
         Some((true, _)) => (timeout.max(Duration::from_millis(MAX_REQUEST_WAIT)), MAX_QUEUED_IN_PAUSE),
         Some((false, true)) => (timeout.max(PREVIEW_WAKE_TIMEOUT), MAX_QUEUED),
         Some((false, false)) | None => (timeout, MAX_QUEUED),

@@ -20,3 +20,4 @@ pub(crate) mod tunnel;
 pub(crate) mod upgrade;
 pub(crate) mod upload;
 pub(crate) mod websocket;
+pub(crate) mod write_batch;

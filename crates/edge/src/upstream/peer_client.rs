@@ -40,6 +40,7 @@ use crate::upstream::peer_tls::PeerTls;
 use crate::upstream::ping::LOST_AT;
 use crate::upstream::pool::UpstreamConnection;
 use crate::upstream::upload::RequestBody;
+use crate::upstream::write_batch::WriteBatch;
 use crate::worker::{Forward, LocalExecutor};
 
 /// Timeout for connecting, including the TLS handshake.
@@ -281,7 +282,7 @@ impl PeerLink {
             .max_concurrent_reset_streams(4096)
             .max_local_error_reset_streams(None)
             // Box the stream, because hyper stores it inline in a struct that is moved for every request.
-            .handshake(TokioIo::new(Box::new(stream)))
+            .handshake(TokioIo::new(Box::new(WriteBatch::new(stream))))
             .await
             .map_err(io::Error::other)?;
         let node = self.peer.node;

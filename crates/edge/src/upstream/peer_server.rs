@@ -46,6 +46,7 @@ use crate::upstream::instance::{self, SendResult};
 use crate::upstream::lease::Lease;
 use crate::upstream::peer_client::TLS_BUFFER_BYTES;
 use crate::upstream::ping::LOST_AT;
+use crate::upstream::write_batch::WriteBatch;
 use crate::worker::Worker;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -91,13 +92,17 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
             request,
         ))
     });
-    let io = TokioIo::new(PeerSocket::for_edge(stream, Arc::clone(&connection)));
+    let io = PeerSocket::for_edge(stream, Arc::clone(&connection));
     let result = if is_http2 {
+        let io = TokioIo::new(WriteBatch::new(io));
         let serve_future = pin!(worker.peer_http2_builder().serve_connection(io, service));
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     } else {
         let serve_future = pin!(
-            http1_builder().max_headers(MAX_REQUEST_HEADERS).serve_connection(io, service).with_upgrades()
+            http1_builder()
+                .max_headers(MAX_REQUEST_HEADERS)
+                .serve_connection(TokioIo::new(io), service)
+                .with_upgrades()
         );
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     };

@@ -13,6 +13,7 @@ use crate::client::responses::maintenance;
 use crate::counters::CounterHandle;
 use crate::routing::access::{self, Denial, ForwardedAccess, NO_RULES, Requester};
 use crate::routing::affinity;
+use crate::routing::lookup::RouteLookup;
 use crate::routing::pick::{self, Exclusions, Freshness, Pick, Selector};
 use crate::routing::sticky::Preference;
 use crate::routing::table::{CompiledTable, Route};
@@ -37,21 +38,20 @@ impl Worker {
     /// request as in flight.
     pub(crate) fn choose(
         self: &Rc<Self>,
-        host: &str,
-        path: &str,
+        lookup: &RouteLookup<'_>,
         (call, requester): (&Call, &Requester<'_>),
         exclusions: &mut Exclusions,
     ) -> RouteDecision {
         let table = self.table.borrow();
         let Some(table) = table.as_ref() else { return RouteDecision::NotReady };
-        let Some(route) = table.find(host, path) else { return RouteDecision::NoRoute };
+        let Some(route) = lookup.route(table, self.table_seq.get()) else { return RouteDecision::NoRoute };
         exclusions.permit = match access::authorize(route, requester, &call.headers) {
             Ok(permit) => permit,
             Err(denial) => return RouteDecision::Denied(denial),
         };
         let exclusions = &*exclusions;
         if let Some(maintenance) =
-            route.maintenance.as_ref().filter(|_| !maintenance::bypasses_maintenance(path))
+            route.maintenance.as_ref().filter(|_| !maintenance::bypasses_maintenance(lookup.path))
         {
             return RouteDecision::Maintenance(Arc::clone(maintenance));
         }
@@ -92,13 +92,13 @@ impl Worker {
     /// [`Exclusions::releases`].
     pub(crate) fn choose_other_release(
         self: &Rc<Self>,
-        (host, path): (&str, &str),
+        lookup: &RouteLookup<'_>,
         (headers, requester): (&HeaderMap, &Requester<'_>),
         exclusions: &mut Exclusions,
     ) -> Option<RouteDecision> {
         let table = self.table.borrow();
         let table = table.as_ref()?;
-        let route = table.find(host, path).filter(|route| route.maintenance.is_none())?;
+        let route = lookup.route(table, self.table_seq.get()).filter(|route| route.maintenance.is_none())?;
         exclusions.permit = access::authorize(route, requester, headers).ok()?;
         Some(self.decision_for(
             route,

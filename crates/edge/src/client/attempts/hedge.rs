@@ -19,6 +19,7 @@ use crate::assets::recent::Pace;
 use crate::client::responses::local_reply::peer_fault;
 use crate::counters::EnvironmentMeter;
 use crate::routing::access::Requester;
+use crate::routing::lookup::RouteLookup;
 use crate::routing::pick::{Exclusions, Selector};
 use crate::routing::reach::Liveness;
 use crate::routing::table::Peer;
@@ -37,8 +38,7 @@ const HUNG_NODE_HEDGE_DELAY: Duration = Duration::from_millis(700);
 pub(crate) struct Hedge<'a> {
     pub(crate) worker: &'a Rc<Worker>,
     pub(crate) requester: &'a Requester<'a>,
-    /// Host name and path.
-    pub(crate) route: (&'a str, &'a str),
+    pub(crate) lookup: &'a RouteLookup<'a>,
 }
 
 /// The peer that received the first attempt, and the release requested from it. `None` for a local instance.
@@ -96,9 +96,8 @@ impl Hedge<'_> {
     /// Waits until the first attempt is stuck and another target is available, then returns that target's
     /// response.
     async fn try_other_target(&self, first_target: FirstTarget<'_>, call: &Call) -> Option<UpstreamResponse> {
-        let (host, path) = self.route;
         let hedged_call = call.duplicate()?;
-        let meter = self.worker.with_route(host, path, |route| Arc::clone(&route.meter))?;
+        let meter = self.worker.with_route(self.lookup, |route| Arc::clone(&route.meter))?;
         let tried_targets = self.wait_until_stalled(first_target, call, &meter).await;
         let mut attempts = Attempts { tried_targets, ..Attempts::default() };
         let mut is_paid = false;
@@ -109,7 +108,7 @@ impl Hedge<'_> {
                 first_target.is_some_and(|(peer, _)| peer.reachability.is_at_least(Liveness::Silent));
             is_paid = is_paid || is_free || meter.hedge_limits.try_spend(Instant::now());
             let decision = is_paid.then(|| {
-                self.worker.choose(host, path, (&hedged_call, self.requester), &mut attempts.tried_targets)
+                self.worker.choose(self.lookup, (&hedged_call, self.requester), &mut attempts.tried_targets)
             });
             let upstream = match decision {
                 Some(RouteDecision::Local(_, lease)) => {
@@ -159,8 +158,7 @@ impl Hedge<'_> {
     /// Waits until it is safe to hedge the request: `node` has a hung instance, and this request is unlikely
     /// to have caused the hang.
     async fn wait_for_hung_instance(&self, node: NodeId, call: &Call, meter: &EnvironmentMeter) {
-        let (host, path) = self.route;
-        let pace = || meter.recent_urls.pace(host, call.path());
+        let pace = || meter.recent_urls.pace(self.lookup.host, call.path());
         let first_pace = pace();
         let suspect = first_pace.is_none().then(|| meter.hedge_limits.add_suspect(node, call.path()));
         let is_harmless = || {
@@ -171,7 +169,7 @@ impl Hedge<'_> {
         };
         loop {
             let table_change = self.worker.table_changed.notified();
-            if self.worker.with_route(host, path, |route| route.hung_nodes.contains(&node)) != Some(true) {
+            if self.worker.with_route(self.lookup, |route| route.hung_nodes.contains(&node)) != Some(true) {
                 table_change.await;
             } else if is_harmless() {
                 return;

@@ -20,6 +20,7 @@ use super::proxy_protocol::read_client_address;
 use crate::client::connections;
 use crate::client::responses::body::ResponseBody;
 use crate::client::responses::local_reply::LocalReply;
+use crate::routing::lookup::RouteLookup;
 use crate::upstream::forwarded_headers::FORWARDED_PROTO;
 use crate::upstream::read_ahead::ReadAhead;
 use crate::worker::Worker;
@@ -113,10 +114,10 @@ pub(in crate::client) const MAX_NONCE_BYTES: usize = 64;
 pub(crate) fn challenge_or_redirect<B>(
     worker: &Worker,
     client: &Client,
-    host: &str,
+    lookup: &RouteLookup<'_>,
     request: &Request<B>,
 ) -> Option<LocalReply> {
-    let uri = request.uri();
+    let (host, uri) = (lookup.host, request.uri());
     if let Some(token) = uri.path().strip_prefix(ACME_CHALLENGE_PATH)
         && let Some(authorization) = worker.challenge(host, |challenge| challenge.token == token)
     {
@@ -139,9 +140,7 @@ pub(crate) fn challenge_or_redirect<B>(
         return None;
     }
     let keyring = worker.keyring();
-    if keyring.is_empty()
-        || !worker.with_route(host, uri.path(), |route| route.redirect_to_https).unwrap_or(false)
-    {
+    if keyring.is_empty() || !worker.with_route(lookup, |route| route.redirect_to_https).unwrap_or(false) {
         return None;
     }
     keyring.find(host).and_then(|_| https_location(host, port, uri)).map(LocalReply::Redirect)

@@ -18,6 +18,7 @@ use http_body::{Body, Frame, SizeHint};
 
 use super::body::ResponseBody;
 use crate::client::headers::contains_token;
+use crate::routing::lookup::RouteLookup;
 use crate::upstream::upload::BodyError;
 use crate::worker::Worker;
 
@@ -33,10 +34,14 @@ pub(crate) struct Negotiation {
 }
 
 /// Returns `None` if compression is disabled for the route.
-pub(crate) fn negotiate<B>(worker: &Worker, host: &str, request: &Request<B>) -> Option<Negotiation> {
+pub(crate) fn negotiate<B>(
+    worker: &Worker,
+    lookup: &RouteLookup<'_>,
+    request: &Request<B>,
+) -> Option<Negotiation> {
     let is_enabled =
         |route: &crate::routing::table::Route| route.options.as_ref().is_some_and(|options| options.compress);
-    worker.with_route(host, request.uri().path(), is_enabled).filter(|is_enabled| *is_enabled)?;
+    worker.with_route(lookup, is_enabled).filter(|is_enabled| *is_enabled)?;
     Some(Negotiation {
         accepts_gzip: request.method() != Method::HEAD && accepts_gzip(request.headers()),
         if_none_match: request.headers().get(IF_NONE_MATCH).cloned(),
