@@ -4,6 +4,7 @@ mod analysis;
 mod child;
 mod databases;
 mod edge;
+mod everyday;
 mod import;
 mod instance;
 mod live;
@@ -27,8 +28,8 @@ use temps_tests::console;
 use temps_tests::error::{Result, TestError};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], databases [--json], \
-     edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2] [--headers all] [--count] [--json], \
-     import [MEGABYTES] [--json], restore [SEGMENTS] [--json], \
+     edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2|browser] [--headers all] [--count] [--json], \
+     everyday [SIZE] [--json], import [MEGABYTES] [--json], restore [SEGMENTS] [--json], \
      live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
      nodes NODES [ENVIRONMENTS] [--json], overload [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], scale [--json], valkey [--json], or volumes [MEGABYTES] [--json]";
 
@@ -41,6 +42,8 @@ fn main() -> ExitCode {
             ["judge"] => analysis::run(console, 10_000),
             ["judge", "--deployments", number] => analysis::run(console, parse_number(number)?),
             ["databases"] => databases::run(console),
+            ["everyday"] => everyday::run(console, &[1, 10]),
+            ["everyday", size] => everyday::run(console, &[parse_number(size)?]),
             ["import"] => import::run(console, import::FULL_MEGABYTES),
             ["import", megabytes] => import::run(console, parse_number(megabytes)?),
             ["restore"] => restore::run(console, restore::SEGMENTS_PER_DAY),

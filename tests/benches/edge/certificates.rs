@@ -7,9 +7,9 @@ use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, 
 use temps_core::routing::table::ServerCertificate;
 use temps_tests::error::{Context, Result};
 
-/// Generates a self-signed certificate for `host`. The benchmark clients do not verify it.
-pub(super) fn self_signed_certificate(host: &str) -> Result<ServerCertificate> {
-    let names = vec![host.to_owned()];
+/// Generates a self-signed certificate for `hosts`. The benchmark clients do not verify it.
+pub(super) fn self_signed_certificate(hosts: &[&str]) -> Result<ServerCertificate> {
+    let names: Vec<_> = hosts.iter().map(|&host| host.to_owned()).collect();
     let params = CertificateParams::new(names.clone()).context("creating a certificate")?;
     let not_after = u64::try_from(params.not_after.unix_timestamp())? * 1_000;
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).context("generating a key")?;

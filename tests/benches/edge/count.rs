@@ -12,7 +12,7 @@ use serde_json::json;
 use temps_tests::console::{Console, Verdict};
 use temps_tests::error::{Context, Result, TestError};
 
-use super::baselines::BaselineProxies;
+use super::baselines::{Application, HAPROXY, NGINX};
 use super::edge_pair::EdgePair;
 use super::load::{self, Ports, Workload};
 use super::{Options, Proxy};
@@ -31,13 +31,14 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
     let pipes = pipe_option(directory.path());
     let callgrind =
         ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no", &output, &pipes];
-    let baselines = BaselineProxies::start(options.headers, &callgrind)?;
-    let edges = EdgePair::start(&baselines, 1, &callgrind)?;
+    let application = Application::start(options.headers)?;
+    let (nginx, haproxy) = (application.proxy(NGINX, &callgrind)?, application.proxy(HAPROXY, &callgrind)?);
+    let edges = EdgePair::start(&application, 1, &callgrind)?;
     let mut rows = Vec::new();
     for workload in options.workloads.iter().copied() {
         for (proxy, ports, pid) in [
-            (Proxy::Nginx, baselines.nginx_ports, baselines.nginx_pid()),
-            (Proxy::Haproxy, baselines.haproxy_ports, baselines.haproxy_pid()),
+            (Proxy::Nginx, nginx.ports, nginx.pids()[0]),
+            (Proxy::Haproxy, haproxy.ports, haproxy.pids()[0]),
             (Proxy::Edge, edges.front.ports, edges.front.pid()),
         ] {
             let count = |requests| count(workload, ports, requests, pid, directory.path());
@@ -57,7 +58,7 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
                 .collect();
             let (workload, proxy) = (workload.label(), proxy.label());
             console.print(&format!(
-                "{workload:<6} {proxy:<8} {instructions:>7} instructions {system_calls:>6.2} system calls: {}",
+                "{workload:<7} {proxy:<8} {instructions:>7} instructions {system_calls:>6.2} system calls: {}",
                 frequent_calls.join(", ")
             ));
             rows.push(json!({ "proxy": proxy, "workload": workload, "instructions": instructions, "system_calls": system_calls }));

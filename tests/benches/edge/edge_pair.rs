@@ -13,7 +13,7 @@ use temps_tests::{faults, parallel, wait};
 use tokio::runtime::Runtime;
 
 use super::ON_CLIENT_CORE;
-use super::baselines::BaselineProxies;
+use super::baselines::Application;
 use super::certificates::CertificateAuthority;
 use super::load::Ports;
 use crate::usage;
@@ -50,7 +50,7 @@ pub(super) struct EdgePair {
 
 impl EdgePair {
     /// `launcher` is the command prefix that runs the front edge.
-    pub(super) fn start(baselines: &BaselineProxies, route_count: usize, launcher: &[&str]) -> Result<Self> {
+    pub(super) fn start(application: &Application, route_count: usize, launcher: &[&str]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("temps-bench-edge-").tempdir()?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let authority = CertificateAuthority::new()?;
@@ -65,12 +65,12 @@ impl EdgePair {
             front,
             remote,
             route_count,
-            app_port: baselines.app_ports.http,
+            app_port: application.server.ports.http,
             _runtime: runtime,
             _directory: directory,
         };
         if let Some(link) = &edges.front.link {
-            link.set_certificates(Certificates(vec![baselines.certificate.clone()]));
+            link.set_certificates(Certificates(vec![application.certificate.clone()]));
         }
         edges.front.publish_and_wait(edges.front_table())?;
         edges.remote.publish_and_wait(edges.build_table(&edges.remote, &edges.front))?;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use temps_tests::error::{Context, Result, TestError};
 
 use super::CLIENT_CORE;
-use super::baselines::BaselineProxies;
+use super::baselines::Application;
 use crate::usage;
 
 /// The kind of requests to send.
@@ -24,11 +24,13 @@ pub(super) enum Workload {
     Tls,
     /// Like `Tls`, but multiplexed over fewer HTTP/2 connections.
     Http2,
+    /// Like `Http2`, with the headers of a browser and responses of 20 kB.
+    Browser,
 }
 
 impl Workload {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Small, Self::Large, Self::ConnectionClose, Self::Tls, Self::Http2];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Small, Self::Large, Self::ConnectionClose, Self::Tls, Self::Http2, Self::Browser];
 
     pub(super) fn label(self) -> &'static str {
         match self {
@@ -37,11 +39,16 @@ impl Workload {
             Self::ConnectionClose => "close",
             Self::Tls => "tls",
             Self::Http2 => "http2",
+            Self::Browser => "browser",
         }
     }
 
     pub(super) fn uses_tls(self) -> bool {
-        matches!(self, Self::Tls | Self::Http2)
+        self == Self::Tls || self.uses_http2()
+    }
+
+    fn uses_http2(self) -> bool {
+        matches!(self, Self::Http2 | Self::Browser)
     }
 
     fn scheme_and_port(self, ports: Ports) -> (&'static str, u16) {
@@ -49,7 +56,11 @@ impl Workload {
     }
 
     fn path(self) -> &'static str {
-        if self == Self::Large { "large" } else { "small" }
+        match self {
+            Self::Large => "large",
+            Self::Browser => "page.html",
+            Self::Small | Self::ConnectionClose | Self::Tls | Self::Http2 => "small",
+        }
     }
 }
 
@@ -74,6 +85,25 @@ done = function(summary, latency, requests)
 end
 "#;
 
+/// What Chrome sends when a visitor who is logged in follows a link.
+const BROWSER_HEADERS: [&str; 15] = [
+    "user-agent: Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36",
+    "accept: text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,image/apng,*/*;q=0.8",
+    "accept-encoding: gzip, deflate, br, zstd",
+    "accept-language: en-US,en;q=0.9",
+    "cookie: session=9f8a6c1e4b7d42e0a3c5f1d8b2e6740c; csrf=Zk3pQ8vXn1LmT5rWc0YhB7sDa2JuE9gK; theme=dark",
+    "referer: https://app0.test/products?page=2",
+    r#"sec-ch-ua: "Chromium";v="140", "Not=A?Brand";v="24", "Google Chrome";v="140""#,
+    "sec-ch-ua-mobile: ?0",
+    r#"sec-ch-ua-platform: "Windows""#,
+    "sec-fetch-dest: document",
+    "sec-fetch-mode: navigate",
+    "sec-fetch-site: same-origin",
+    "sec-fetch-user: ?1",
+    "upgrade-insecure-requests: 1",
+    "priority: u=0, i",
+];
+
 /// The HTTP and HTTPS ports of a proxy.
 #[derive(Clone, Copy)]
 pub(super) struct Ports {
@@ -83,18 +113,16 @@ pub(super) struct Ports {
 
 /// Generates load for `duration` and measures the CPU time that `pids` use meanwhile.
 pub(super) fn measure(
-    baselines: &BaselineProxies,
+    application: &Application,
     workload: Workload,
     ports: Ports,
     host: &str,
     pids: &[u32],
     duration: Duration,
 ) -> Result<Sample> {
+    let run = if workload.uses_http2() { run_h2load } else { run_wrk };
     let cpu_before = usage::cpu_time(pids)?;
-    let stats = match workload {
-        Workload::Http2 => run_h2load(baselines, workload, ports, host, duration),
-        _ => run_wrk(baselines, workload, ports, host, duration),
-    }?;
+    let stats = run(application, workload, ports, host, duration)?;
     let cpu_used = usage::cpu_time(pids)? - cpu_before;
     if stats.requests < 1.0 {
         return Err(TestError::new(format!("no responses from port {}", ports.http)));
@@ -129,13 +157,13 @@ struct ClientStats {
 }
 
 fn run_wrk(
-    baselines: &BaselineProxies,
+    application: &Application,
     workload: Workload,
     ports: Ports,
     host: &str,
     duration: Duration,
 ) -> Result<ClientStats> {
-    let script = baselines.directory().join("tell.lua");
+    let script = application.directory().join("tell.lua");
     fs::write(&script, WRK_SCRIPT)?;
     let mut wrk = Command::new("taskset");
     wrk.args(["-c", CLIENT_CORE, "wrk", "-t1", "-c64", &format!("-d{}s", duration.as_secs()), "-s"])
@@ -158,18 +186,16 @@ fn run_wrk(
     Ok(ClientStats { requests, seconds: duration_us / 1e6, p50_us, p99_us, failed: failed as u64 })
 }
 
-/// Returns whether `h2load` is installed.
-pub(super) fn has_h2load() -> bool {
-    Command::new("h2load").arg("--version").output().is_ok()
-}
-
 /// Returns an `h2load` command that keeps 64 requests in flight.
 fn h2load_command(workload: Workload, ports: Ports, host: &str) -> Command {
     let mut h2load = Command::new("taskset");
     h2load.args(["-c", CLIENT_CORE, "h2load", "-t1"]);
-    h2load.args(if workload == Workload::Http2 { ["-c8", "-m8"] } else { ["-c64", "--h1"] });
+    h2load.args(if workload.uses_http2() { ["-c8", "-m8"] } else { ["-c64", "--h1"] });
     if workload == Workload::ConnectionClose {
         h2load.args(["-H", "Connection: close"]);
+    }
+    if workload == Workload::Browser {
+        h2load.args(BROWSER_HEADERS.iter().flat_map(|header| ["-H", header]));
     }
     let (scheme, port) = workload.scheme_and_port(ports);
     h2load.arg(format!("--connect-to=127.0.0.1:{port}"));
@@ -180,13 +206,13 @@ fn h2load_command(workload: Workload, ports: Ports, host: &str) -> Command {
 
 /// Runs `h2load`, which logs each request. `wrk` does not support HTTP/2.
 fn run_h2load(
-    baselines: &BaselineProxies,
+    application: &Application,
     workload: Workload,
     ports: Ports,
     host: &str,
     duration: Duration,
 ) -> Result<ClientStats> {
-    let log = baselines.directory().join("requests");
+    let log = application.directory().join("requests");
     // h2load appends to an existing log.
     let _ = fs::remove_file(&log);
     let mut h2load = h2load_command(workload, ports, host);

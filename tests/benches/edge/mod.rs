@@ -1,8 +1,9 @@
-//! Compares the edge with nginx and haproxy. The proxies take turns on one dedicated core, while the client
+//! Compares the edge with other proxies. The proxies take turns on one dedicated core, while the client
 //! and the application share another.
 
 mod baselines;
 mod certificates;
+mod configs;
 mod count;
 mod edge_pair;
 mod load;
@@ -16,7 +17,8 @@ use temps_tests::error::{Context, Result, TestError};
 
 use self::load::{Sample, Workload};
 use crate::usage;
-use baselines::{BaselineProxies, ForwardedHeaderSet};
+use baselines::{Application, CADDY, HAPROXY, NGINX, Server, TRAEFIK};
+use configs::ForwardedHeaderSet;
 use edge_pair::EdgePair;
 
 /// The command prefix that pins the proxy under test to its core.
@@ -70,18 +72,26 @@ enum Proxy {
     Direct,
     Nginx,
     Haproxy,
+    Caddy,
+    Traefik,
     Edge,
+    NginxViaPeer,
+    HaproxyViaPeer,
     EdgeViaPeer,
     EdgeManyRoutes,
     EdgeTableUpdates,
 }
 
 impl Proxy {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 11] = [
         Self::Direct,
         Self::Nginx,
         Self::Haproxy,
+        Self::Caddy,
+        Self::Traefik,
         Self::Edge,
+        Self::NginxViaPeer,
+        Self::HaproxyViaPeer,
         Self::EdgeViaPeer,
         Self::EdgeManyRoutes,
         Self::EdgeTableUpdates,
@@ -92,7 +102,11 @@ impl Proxy {
             Self::Direct => "direct",
             Self::Nginx => "nginx",
             Self::Haproxy => "haproxy",
+            Self::Caddy => "caddy",
+            Self::Traefik => "traefik",
             Self::Edge => "ours",
+            Self::NginxViaPeer => "nginx via another node",
+            Self::HaproxyViaPeer => "haproxy via another node",
             Self::EdgeViaPeer => "ours via another node",
             Self::EdgeManyRoutes => "ours, 10000 routes",
             Self::EdgeTableUpdates => "ours, 5 new tables a second",
@@ -103,7 +117,11 @@ impl Proxy {
     fn supports(self, workload: Workload) -> bool {
         match self {
             Self::Nginx | Self::Haproxy | Self::Edge => true,
-            Self::Direct | Self::EdgeViaPeer => !workload.uses_tls(),
+            Self::Caddy | Self::Traefik => matches!(workload, Workload::Small | Workload::Browser),
+            Self::Direct => !workload.uses_tls(),
+            Self::NginxViaPeer | Self::HaproxyViaPeer | Self::EdgeViaPeer => {
+                matches!(workload, Workload::Small | Workload::Large | Workload::Browser)
+            }
             Self::EdgeManyRoutes | Self::EdgeTableUpdates => workload == Workload::Small,
         }
     }
@@ -118,33 +136,40 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
             "this benchmark needs two cores: one for the proxy, one for the client and the application",
         ));
     }
-    let mut workloads = options.workloads.clone();
-    if workloads.contains(&Workload::Http2) && !load::has_h2load() {
-        console.print("skipping HTTP/2: h2load is not installed (Debian's nghttp2-client)");
-        workloads.retain(|workload| *workload != Workload::Http2);
-    }
-    let baselines = BaselineProxies::start(options.headers, ON_PROXY_CORE)?;
-    let one_route_pair = EdgePair::start(&baselines, 1, ON_PROXY_CORE)?;
-    let many_routes_pair = EdgePair::start(&baselines, LARGE_ROUTE_COUNT, ON_PROXY_CORE)?;
+    let application = Application::start(options.headers)?;
+    let baselines = BTreeMap::from([
+        (Proxy::Nginx, application.proxy(NGINX, ON_PROXY_CORE)?),
+        (Proxy::Haproxy, application.proxy(HAPROXY, ON_PROXY_CORE)?),
+        (Proxy::Caddy, application.proxy(CADDY, ON_PROXY_CORE)?),
+        (Proxy::Traefik, application.proxy(TRAEFIK, ON_PROXY_CORE)?),
+        (Proxy::NginxViaPeer, application.proxy_pair(NGINX, ON_PROXY_CORE)?),
+        (Proxy::HaproxyViaPeer, application.proxy_pair(HAPROXY, ON_PROXY_CORE)?),
+    ]);
+    let one_route_pair = EdgePair::start(&application, 1, ON_PROXY_CORE)?;
+    let many_routes_pair = EdgePair::start(&application, LARGE_ROUTE_COUNT, ON_PROXY_CORE)?;
     let mut samples: BTreeMap<(Workload, Proxy), Vec<Sample>> = BTreeMap::new();
     for round in 0..options.rounds {
         // Vary the order in each round, because cleanup after one proxy's run may slow down the next. The
         // number of proxies is prime, so every stride visits all of them.
         let stride = 1 + round % (Proxy::ALL.len() - 1);
-        for workload in workloads.iter().copied() {
+        for workload in options.workloads.iter().copied() {
             for turn in 0..Proxy::ALL.len() {
                 let proxy = Proxy::ALL[(turn * stride + round) % Proxy::ALL.len()];
                 if !proxy.supports(workload) {
                     continue;
                 }
                 let measure = |ports, host: &str, pids: &[u32]| {
-                    load::measure(&baselines, workload, ports, host, pids, options.duration)
+                    load::measure(&application, workload, ports, host, pids, options.duration)
                 };
                 let sample = match proxy {
-                    Proxy::Direct => measure(baselines.app_ports, "app0.test", &[]),
-                    Proxy::Nginx => measure(baselines.nginx_ports, "app0.test", &[baselines.nginx_pid()]),
-                    Proxy::Haproxy => {
-                        measure(baselines.haproxy_ports, "app0.test", &[baselines.haproxy_pid()])
+                    Proxy::Direct => measure(application.server.ports, "app0.test", &[]),
+                    Proxy::Nginx
+                    | Proxy::Haproxy
+                    | Proxy::Caddy
+                    | Proxy::Traefik
+                    | Proxy::NginxViaPeer
+                    | Proxy::HaproxyViaPeer => {
+                        measure(baselines[&proxy].ports, "app0.test", &baselines[&proxy].pids())
                     }
                     Proxy::Edge => {
                         measure(one_route_pair.front.ports, "app0.test", &[one_route_pair.front.pid()])
@@ -176,14 +201,14 @@ pub(super) fn run(console: Console, options: &Options) -> Result<Verdict> {
 
 /// Measures the memory per idle client connection for each proxy, and the edge's memory per route.
 fn measure_memory(
-    baselines: &BaselineProxies,
+    baselines: &BTreeMap<Proxy, Server>,
     one_route_pair: &EdgePair,
     many_routes_pair: &EdgePair,
 ) -> Result<Value> {
     let mut bytes_per_connection = BTreeMap::new();
     for (proxy, port, pid) in [
-        (Proxy::Nginx, baselines.nginx_ports.http, baselines.nginx_pid()),
-        (Proxy::Haproxy, baselines.haproxy_ports.http, baselines.haproxy_pid()),
+        (Proxy::Nginx, baselines[&Proxy::Nginx].ports.http, baselines[&Proxy::Nginx].pids()[0]),
+        (Proxy::Haproxy, baselines[&Proxy::Haproxy].ports.http, baselines[&Proxy::Haproxy].pids()[0]),
         (Proxy::Edge, one_route_pair.front.ports.http, one_route_pair.front.pid()),
     ] {
         bytes_per_connection.insert(proxy.label(), usage::idle_connection_memory(port, "app0.test", pid)?);
@@ -218,10 +243,17 @@ fn summarize(
             ));
         }
     }
-    for (name, baseline) in [("nginx", Proxy::Nginx), ("haproxy", Proxy::Haproxy)] {
+    for (name, edge, baseline) in [
+        ("nginx", Proxy::Edge, Proxy::Nginx),
+        ("haproxy", Proxy::Edge, Proxy::Haproxy),
+        ("caddy", Proxy::Edge, Proxy::Caddy),
+        ("traefik", Proxy::Edge, Proxy::Traefik),
+        ("nginx_via_another_node", Proxy::EdgeViaPeer, Proxy::NginxViaPeer),
+        ("haproxy_via_another_node", Proxy::EdgeViaPeer, Proxy::HaproxyViaPeer),
+    ] {
         for workload in Workload::ALL {
             let median_of = |proxy| medians.get(&(workload, proxy));
-            let (Some(edge), Some(baseline)) = (median_of(Proxy::Edge), median_of(baseline)) else {
+            let (Some(edge), Some(baseline)) = (median_of(edge), median_of(baseline)) else {
                 continue;
             };
             for (kind, ratio) in [

@@ -29,6 +29,12 @@ fn edge() -> Result {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
+fn everyday() -> Result {
+    bench("everyday 1")
+}
+
+#[test]
 #[ignore = "needs Docker"]
 fn import() -> Result {
     bench("import 20")
