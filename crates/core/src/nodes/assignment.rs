@@ -400,16 +400,18 @@ fn is_proven(
     let is_restored =
         |d: &Deployment| d.to == instance.release && matches!(d.kind, DeploymentKind::Rollback { .. });
     let is_healthy =
-        |i: &&Instance| i.id != instance.id && i.is_active() && i.observed == ObservedState::Ready;
-    let is_same = |other: &Release| {
-        other.id == release.id || (other.artifact == release.artifact && other.is_equivalent(release))
+        |i: &Instance| i.id != instance.id && i.is_active() && i.observed == ObservedState::Ready;
+    let is_same = |live: &&Release| {
+        live.artifact == release.artifact
+            && live.spec == release.spec
+            && (&live.variables, &live.files) == (&release.variables, &release.files)
     };
     environment.current == Some(instance.release)
         || state.active_deployment(environment.id).is_some_and(is_restored)
         || {
-            let healthy = state.instances_of(environment.id, &instance.process).filter(is_healthy);
-            let releases: BTreeSet<_> = healthy.map(|i| i.release).collect();
-            releases.iter().filter_map(|id| state.releases.get(id)).any(is_same)
+            let repeated = state.release(environment.current).filter(is_same).map(|live| live.id);
+            let mut instances = state.instances_of(environment.id, &instance.process);
+            instances.any(|i| (i.release == release.id || Some(i.release) == repeated) && is_healthy(i))
         }
 }
 
