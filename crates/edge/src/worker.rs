@@ -116,7 +116,6 @@ pub(crate) struct Worker {
     pub(crate) http2_builder: http2::Builder<LocalExecutor>,
     pub(crate) request_ids: IdGenerator,
     table: RefCell<Option<Arc<CompiledTable>>>,
-    table_seq: Cell<u64>,
     pools: RefCell<HashMap<u64, Rc<Pool>>>,
     counters: RefCell<HashMap<EnvironmentId, Rc<CounterHandle>>>,
     peer_links_by_node: RefCell<HashMap<NodeId, Rc<PeerLink>>>,
@@ -167,7 +166,6 @@ impl Worker {
             http2_builder,
             request_ids: IdGenerator::new(),
             table: RefCell::default(),
-            table_seq: Cell::new(0),
             pools: RefCell::default(),
             counters: RefCell::default(),
             peer_links_by_node: RefCell::default(),
@@ -214,7 +212,7 @@ impl Worker {
 
     /// Calls `f` with a request's route, if there is one.
     pub(crate) fn with_route<T>(&self, lookup: &RouteLookup<'_>, f: impl FnOnce(&Route) -> T) -> Option<T> {
-        lookup.route(self.table.borrow().as_ref()?, self.table_seq.get()).map(f)
+        lookup.route(self.table.borrow().as_ref()?).map(f)
     }
 
     /// See [`CompiledTable::is_peer`].
@@ -267,12 +265,12 @@ impl Worker {
     /// Switches to a new routing table, and acknowledges it once requests routed by the old table have
     /// reached their peers.
     pub(crate) fn apply_table(&self, update: TableUpdate) {
-        let TableUpdate { seq, table, removed_backends, withdrawals } = update;
+        let TableUpdate { table, removed_backends, withdrawals } = update;
+        let seq = table.seq;
         self.peer_links_by_node.borrow_mut().retain(|node, _| table.peers.contains_key(node));
         // The control thread holds the last reference to the old routing table, so freeing it never stalls a
         // request.
         *self.table.borrow_mut() = Some(table);
-        self.table_seq.set(seq);
         self.table_changed.notify_waiters();
         let mut pools = self.pools.borrow_mut();
         for (uid, withdrawal) in withdrawals {

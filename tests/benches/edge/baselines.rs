@@ -1,13 +1,12 @@
 //! Runs the application and the proxies that the edge is compared with.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tempfile::TempDir;
 use temps_core::routing::table::ServerCertificate;
+use temps_tests::clients::http_client;
 use temps_tests::error::{Context, Result};
 use temps_tests::wait;
 
@@ -86,8 +85,10 @@ impl Server {
     fn start(program: Program, setup: Setup<'_>, launcher: &[&str]) -> Result<Self> {
         let log = setup.path("log");
         let process = ChildGuard::start(launcher, &program(setup)?, Path::new(&log))?;
+        // Traefik listens before it has its routes, so a connection alone is not enough.
         wait::until("a proxy to respond", Duration::from_secs(60), || {
-            responds(setup.ports.http).unwrap_or(false)
+            let address = ([127, 0, 0, 1], setup.ports.http).into();
+            http_client::get(address, "app0.test", "/small").is_ok_and(|page| page.status == 200)
         })
         .context(fs::read_to_string(log).unwrap_or_default())?;
         Ok(Self { ports: setup.ports, processes: vec![process] })
@@ -97,13 +98,6 @@ impl Server {
     pub(super) fn pids(&self) -> Vec<u32> {
         self.processes.iter().map(|process| process.child.id()).collect()
     }
-}
-
-/// Traefik listens before it has its routes, so a connection alone is not enough.
-fn responds(port: u16) -> std::io::Result<bool> {
-    let (mut stream, mut start) = (TcpStream::connect(("127.0.0.1", port))?, [0; 12]);
-    stream.write_all(b"GET /small HTTP/1.1\r\nHost: app0.test\r\n\r\n")?;
-    stream.read_exact(&mut start).map(|()| &start == b"HTTP/1.1 200")
 }
 
 impl Ports {

@@ -105,14 +105,17 @@ impl Repository {
 
     /// Sends all later pushes to these nodes, preferring them in this order.
     pub fn use_nodes(&mut self, cluster: &Cluster, nodes: &[usize]) {
-        self.env.retain(|(name, _)| *name != "TEMPS_ENDPOINTS");
-        self.env.push(("TEMPS_ENDPOINTS", cluster.cli_at(nodes).endpoints.join(",")));
+        self.set_variable("TEMPS_ENDPOINTS", cluster.cli_at(nodes).endpoints.join(","));
     }
 
     /// Uses `token` for all later pushes.
     pub fn use_token(&mut self, token: &str) {
-        self.env.retain(|(name, _)| *name != "TEMPS_TOKEN");
-        self.env.push(("TEMPS_TOKEN", token.to_owned()));
+        self.set_variable("TEMPS_TOKEN", token.to_owned());
+    }
+
+    fn set_variable(&mut self, name: &'static str, value: String) {
+        self.env.retain(|(other, _)| *other != name);
+        self.env.push((name, value));
     }
 
     /// Runs Git and checks that it fails with `reason` in its stderr.

@@ -48,11 +48,13 @@ impl Team {
     fn check_refused(&self, script: &str, reason: &str) -> Result {
         // The probation after a rollback ends by itself, which changes the list too.
         let before = wait::find("all releases to pass their probation", DEPLOY_TIMEOUT, || {
-            let output = self.run("temps deployments list --all --json").ok()?;
-            let is_settled =
-                json_list(&output.json().ok()?, "deployments").iter().all(|d| d["promotable"] != true);
-            is_settled.then_some(output.stdout)
-        })?;
+            let listing = self.run_ok("temps deployments list --all --json");
+            let is_on_probation = |text: &String| {
+                let list = serde_json::from_str(text).unwrap_or_default();
+                json_list(&list, "deployments").iter().any(|d| d["promotable"] == true)
+            };
+            (!listing.as_ref().is_ok_and(is_on_probation)).then_some(listing)
+        })??;
         let output = self.run(script)?;
         check!(output.code != 0 && output.stderr.contains(reason), "{script}: {output:#?}");
         check_eq!(

@@ -159,13 +159,14 @@ impl Control {
         );
         spawn_local(save_task);
         if let Some((table, update)) = initial_table {
+            let seq = update.table.seq;
             // The routing table is already saved: it came from disk or from the previous edge.
-            self.saved_seq.store(update.seq, Ordering::Release);
+            self.saved_seq.store(seq, Ordering::Release);
             self.peer_monitor.set_peers(&update.table.peers);
-            self.tracker.add(update.seq, &table, 0, update.table);
+            self.tracker.add(seq, &table, 0, update.table);
             if predecessor.is_some() {
                 self.saved_seq.store(0, Ordering::Release);
-                self.save_tx.send_replace(Some((update.seq, table.clone())));
+                self.save_tx.send_replace(Some((seq, table.clone())));
             }
             self.table = Some(table);
         }
@@ -287,18 +288,18 @@ impl Control {
         }
         let update = self.compiler.compile(&table);
         self.peer_monitor.set_peers(&update.table.peers);
-        self.tracker.add(update.seq, &table, session, Arc::clone(&update.table));
+        self.tracker.add(update.table.seq, &table, session, Arc::clone(&update.table));
         for worker in &self.workers {
             let _ = worker.send(WorkerCommand::SetTable(update.clone()));
         }
         if let Some(previous_edge) = &self.previous_edge {
-            let _ = previous_edge.tables.send(Table { version: update.seq, ..table.clone() });
+            let _ = previous_edge.tables.send(Table { version: update.table.seq, ..table.clone() });
         }
         if self.listeners.is_some() {
-            self.save_tx.send_replace(Some((update.seq, table.clone())));
+            self.save_tx.send_replace(Some((update.table.seq, table.clone())));
         } else {
             // After a handover, the successor edge saves the routing table.
-            self.saved_seq.store(update.seq, Ordering::Release);
+            self.saved_seq.store(update.table.seq, Ordering::Release);
         }
         let names_changed = self.table.as_ref().is_none_or(|old_table| old_table.names != table.names);
         self.table = Some(table);

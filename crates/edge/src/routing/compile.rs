@@ -115,6 +115,7 @@ impl Compiler {
                 Arc::new(HostIndex::build(self.environments.iter().map(|(id, _)| table.routes.get(*id))));
         }
         let compiled_table = CompiledTable {
+            seq: self.seq,
             node: table.node,
             hosts: Arc::clone(&self.hosts),
             environments: self.environments.clone(),
@@ -128,7 +129,6 @@ impl Compiler {
             services: table.services.clone(),
         };
         TableUpdate {
-            seq: self.seq,
             table: Arc::new(compiled_table),
             removed_backends,
             withdrawals: self.withdraw_instances(&listed_targets),

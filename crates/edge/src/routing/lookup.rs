@@ -19,13 +19,12 @@ impl<'a> RouteLookup<'a> {
         Self { host, path, found: Cell::new(None) }
     }
 
-    /// Returns the route in `table`, whose sequence number is `seq`.
-    pub(crate) fn route<'t>(&self, table: &'t CompiledTable, seq: u64) -> Option<&'t Route> {
+    pub(crate) fn route<'t>(&self, table: &'t CompiledTable) -> Option<&'t Route> {
         let position = match self.found.get() {
-            Some((searched_seq, position)) if searched_seq == seq => position,
+            Some((seq, position)) if seq == table.seq => position,
             Some(_) | None => table.hosts.find(self.host, self.path),
         };
-        self.found.set(Some((seq, position)));
+        self.found.set(Some((table.seq, position)));
         let RoutePosition { environment, index } = position?;
         table.routes(environment).get(index)
     }

@@ -221,6 +221,8 @@ impl Route {
 
 #[derive(Debug, Default)]
 pub(crate) struct CompiledTable {
+    /// Sequence number of the routing table within this edge process.
+    pub(crate) seq: u64,
     pub(crate) node: NodeId,
     pub(crate) hosts: Arc<HostIndex>,
     pub(crate) environments: SharedMap<EnvironmentId, Arc<[Route]>>,
@@ -266,7 +268,7 @@ impl CompiledTable {
 
     #[cfg(test)]
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Route> {
-        super::lookup::RouteLookup::new(host, path).route(self, 0)
+        super::lookup::RouteLookup::new(host, path).route(self)
     }
 
     pub(crate) fn routes(&self, environment: EnvironmentId) -> &[Route] {
@@ -281,8 +283,6 @@ impl CompiledTable {
 /// A new routing table, and the changes that each worker must apply with it.
 #[derive(Clone, Debug)]
 pub(crate) struct TableUpdate {
-    /// Sequence number of the routing table within this edge process.
-    pub(crate) seq: u64,
     pub(crate) table: Arc<CompiledTable>,
     /// For each remote backend that this update removes, its counter of pending forwarded requests.
     pub(crate) removed_backends: Vec<Arc<PendingForwards>>,

@@ -44,7 +44,7 @@ impl Worker {
     ) -> RouteDecision {
         let table = self.table.borrow();
         let Some(table) = table.as_ref() else { return RouteDecision::NotReady };
-        let Some(route) = lookup.route(table, self.table_seq.get()) else { return RouteDecision::NoRoute };
+        let Some(route) = lookup.route(table) else { return RouteDecision::NoRoute };
         exclusions.permit = match access::authorize(route, requester, &call.headers) {
             Ok(permit) => permit,
             Err(denial) => return RouteDecision::Denied(denial),
@@ -98,7 +98,7 @@ impl Worker {
     ) -> Option<RouteDecision> {
         let table = self.table.borrow();
         let table = table.as_ref()?;
-        let route = lookup.route(table, self.table_seq.get()).filter(|route| route.maintenance.is_none())?;
+        let route = lookup.route(table).filter(|route| route.maintenance.is_none())?;
         exclusions.permit = access::authorize(route, requester, headers).ok()?;
         Some(self.decision_for(
             route,

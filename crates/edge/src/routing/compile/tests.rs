@@ -169,7 +169,7 @@ fn tracks_removed_instance_until_it_is_idle() {
     let update = compiler.compile(&TableSpec::default().table());
     assert_eq!(update.withdrawals, [(instance.uid, Withdrawal::Drained)]);
     assert_eq!(
-        compiler.in_flight(update.seq),
+        compiler.in_flight(update.table.seq),
         BTreeMap::from([(InstanceId(1), 2)]),
         "requests to a removed instance are still counted"
     );
@@ -188,13 +188,13 @@ fn tracks_removed_instance_until_it_is_idle() {
     assert!(!Arc::ptr_eq(&update.table.routes(EnvironmentId(1))[0].local_instances[0].instance, &instance));
     instance.in_flight.decrement(1);
     instance.in_flight.decrement(1);
-    assert!(compiler.in_flight(update.seq - 1).is_empty());
+    assert!(compiler.in_flight(update.table.seq - 1).is_empty());
     assert_eq!(compiler.instances.len(), 2, "a worker may still serve the previous table");
-    assert!(compiler.in_flight(update.seq).is_empty());
+    assert!(compiler.in_flight(update.table.seq).is_empty());
     assert_eq!(compiler.instances.len(), 1);
     assert_eq!(compiler.in_flight_by_release(), expected_counts(0), "an idle instance is still reported");
     let update = compiler.compile(&TableSpec::default().table());
-    compiler.in_flight(update.seq);
+    compiler.in_flight(update.table.seq);
     assert_eq!(compiler.in_flight_by_release(), BTreeMap::new());
 }
 
