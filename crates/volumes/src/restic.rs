@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use serde_json::Value;
 use temps_agent::runtime::docker::{Tool, ToolOptions, ToolOutput};
 use temps_core::model::{Snapshot, TaskKind};
 use temps_core::volumes;
+use tracing::debug;
 
 use crate::keys::{StoredKeys, TemporaryKey};
 use crate::passes::Loaded;
@@ -256,12 +257,15 @@ impl Restic {
     }
 
     async fn execute(&self, command: Command, output: &mut ToolOutput, on_line: impl FnMut(&[u8])) -> Result {
+        let (started_at, words) = (Instant::now(), command.0.join(" "));
         let run = self.tool.run(command, output, on_line);
-        tokio::select! {
+        let result = tokio::select! {
             biased;
             reason = self.relay.failure() => Err(reason),
             result = run => result.map_err(engine_error),
-        }
+        };
+        debug!(elapsed = ?started_at.elapsed(), words, "ran a command on volumes");
+        result
     }
 }
 

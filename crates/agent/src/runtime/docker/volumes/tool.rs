@@ -142,7 +142,9 @@ impl Tool {
             return Ok(());
         };
         let mut line = Vec::new();
-        while let Some(Ok(frame)) = frames.next().await {
+        while let Some(frame) = frames.next().await {
+            // The command may still succeed, so its exit code would not show that output is missing.
+            let frame = frame.map_err(|error| self.engine.unavailable_error(error.to_string()))?;
             if let LogOutput::StdErr { message } = &frame {
                 output.errors.extend_from_slice(message);
                 output.errors.drain(..output.errors.len().saturating_sub(MAX_ERROR_BYTES));
