@@ -24,7 +24,7 @@ pub(crate) const PEER_PREFIX: &str = "/peer/restic/";
 pub(crate) async fn forward(channel: Channel, path: &str, request: Request<Body>) -> Response {
     let (head, body) = request.into_parts();
     let mut request = Request::builder().method(head.method).uri(path);
-    for name in [header::RANGE, header::CONTENT_LENGTH] {
+    for name in [header::RANGE, header::CONTENT_LENGTH, repository::CHECKSUM] {
         if let Some(value) = head.headers.get(&name) {
             request = request.header(name, value);
         }

@@ -8,11 +8,12 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use futures_util::TryStreamExt;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, RANGE};
-use http::{HeaderMap, Method, Request, StatusCode};
+use http::{HeaderMap, HeaderName, Method, Request, StatusCode};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::{Deserialize, Serialize};
 use temps_agent::store::free_space;
@@ -27,6 +28,9 @@ use tokio_stream::wrappers::ReceiverStream;
 const FILE_TYPES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
 const LIST_CONTENT_TYPE: &str = "application/vnd.x.restic.rest.v2";
 const READ_BUFFER_BYTES: u64 = 64 << 10;
+/// Asks for a file's SHA-256 in place of its content, and carries it in the response. Buckets, and nodes of version
+/// 0.17, ignore it.
+pub(crate) const CHECKSUM: HeaderName = HeaderName::from_static("temps-sha256");
 /// Holds files while they are written.
 const TEMPORARY_DIR: &str = "tmp";
 const MAX_WRITE_TIME: Duration = Duration::from_secs(3_600);
@@ -58,6 +62,9 @@ fn handle(dir: &Path, path: &str, request: Request<Body>) -> io::Result<Response
     match (&head.method, parse_path(path)) {
         (&Method::POST, Some(Resource::Repository)) => create(dir),
         (&Method::GET, Some(Resource::List(file_type))) => list(dir, file_type),
+        (&Method::GET, Some(Resource::File(file))) if head.headers.contains_key(CHECKSUM) => {
+            Ok([(CHECKSUM, checksum(&dir.join(file))?)].into_response())
+        }
         (&Method::GET | &Method::HEAD, Some(Resource::File(file))) => {
             read(&dir.join(file), &head.method, &head.headers)
         }
@@ -147,6 +154,15 @@ fn read(path: &Path, method: &Method, headers: &HeaderMap) -> io::Result<Respons
         _ => stream(file.take(end - start)),
     };
     Ok((status, [(CONTENT_LENGTH, end - start)], body).into_response())
+}
+
+fn checksum(path: &Path) -> io::Result<String> {
+    let (mut file, mut hash) = (File::open(path)?, Context::new(&SHA256));
+    let mut chunk = vec![0; READ_BUFFER_BYTES as usize];
+    while let length @ 1.. = file.read(&mut chunk)? {
+        hash.update(&chunk[..length]);
+    }
+    Ok(hex::encode(hash.finish()))
 }
 
 fn stream(mut file: io::Take<File>) -> Body {

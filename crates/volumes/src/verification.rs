@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use axum::body::{Body, to_bytes};
+use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::Request;
+use http::{HeaderValue, Request};
 use serde_json::Value;
 use temps_core::model::{DAY, Millis, Snapshot};
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,7 @@ use tracing::warn;
 
 use crate::Result;
 use crate::location::Location;
-use crate::repository::{ListedFile, is_id};
+use crate::repository::{CHECKSUM, ListedFile, is_id};
 use crate::restic::{Listed, Restic};
 
 /// Each of restic's pack files is downloaded and verified once in this period.
@@ -33,7 +34,7 @@ const PROBLEM: &str = "the backups cannot be checked";
 
 pub(crate) async fn list_packs(restic: &Restic) -> Result<Vec<ListedFile>> {
     let list = || async {
-        let body = get(restic.relay().location(), "data/").await?;
+        let body = get(restic.relay().location(), "data/", Request::default()).await?.into_body();
         let json = to_bytes(body, MAX_LIST_BYTES).await.map_err(|error| error.to_string())?;
         serde_json::from_slice::<Vec<ListedFile>>(&json).map_err(|error| error.to_string())
     };
@@ -89,10 +90,16 @@ pub(crate) async fn verify(restic: &Restic, snapshot: &Snapshot, old_packs: &[Li
     result
 }
 
-/// Downloads a file, and returns whether its SHA-256 matches its name.
+/// Returns whether a file's SHA-256 matches its name. It is downloaded only if the storage cannot compute that.
 pub(crate) async fn is_intact(location: &Location, path: &str) -> Result<bool> {
     with_retries(|| async {
-        let mut chunks = get(location, path).await?.into_data_stream();
+        let mut request = Request::default();
+        request.headers_mut().insert(CHECKSUM, HeaderValue::from_static("?"));
+        let response = get(location, path, request).await?;
+        if let Some(checksum) = response.headers().get(CHECKSUM) {
+            return Ok(path.rsplit('/').next().is_some_and(|name| name == checksum));
+        }
+        let mut chunks = response.into_body().into_data_stream();
         let mut hash = Context::new(&SHA256);
         while let Some(chunk) = chunks.try_next().await.map_err(|error| error.to_string())? {
             hash.update(&chunk);
@@ -120,12 +127,12 @@ async fn check_and_repair(restic: &Restic) -> Result {
     Err("the backups are damaged: the damaged data was removed, and the next backup stores it again if the volumes still have it. Check the disk that holds the backups".to_owned())
 }
 
-async fn get(location: &Location, path: &str) -> Result<Body> {
-    let (head, body) = location.respond(path, Request::new(Body::empty())).await.into_parts();
-    if head.status.is_success() {
-        return Ok(body);
+async fn get(location: &Location, path: &str, request: Request<Body>) -> Result<Response> {
+    let response = location.respond(path, request).await;
+    if response.status().is_success() {
+        return Ok(response);
     }
-    let details = to_bytes(body, MAX_ERROR_BYTES).await.unwrap_or_default();
+    let details = to_bytes(response.into_body(), MAX_ERROR_BYTES).await.unwrap_or_default();
     Err(temps_control::failure_reason(&format!("cannot read {path}: {}", String::from_utf8_lossy(&details))))
 }
 
@@ -146,7 +153,19 @@ mod tests {
 
     use aws_lc_rs::digest::{SHA256, digest};
 
-    use super::{CHECK_PERIOD, ListedFile, select_packs};
+    use super::{CHECK_PERIOD, ListedFile, Location, is_intact, select_packs};
+
+    #[tokio::test]
+    async fn directory_reports_a_changed_file() {
+        let (dir, content) = (tempfile::tempdir().unwrap(), vec![7; 200_000]);
+        let path = format!("index/{}", hex::encode(digest(&SHA256, &content)));
+        let location = Location::Directory(dir.path().to_owned());
+        std::fs::create_dir(dir.path().join("index")).unwrap();
+        for (stored, expected) in [(&content[..], true), (&content[1..], false)] {
+            std::fs::write(dir.path().join(&path), stored).unwrap();
+            assert_eq!(is_intact(&location, &path).await, Ok(expected));
+        }
+    }
 
     #[test]
     fn every_schedule_reads_each_pack_once_in_a_period() {
