@@ -210,7 +210,7 @@ fn preview() -> Vec<Key> {
         key("branches", list(Text), "Patterns of the branches that get a preview. An empty list turns previews off."),
         key("public", Flag, "Whether previews can be visited without a password."),
         key("sleep_after", Duration, "How long a preview may be unused before its instances are stopped. The next visit starts them again. 0s means never."),
-        key("remove_after", Duration, "An unused preview is removed after this time. 0s means never.").with_default("14d"),
+        key("remove_after", Duration, "A preview is removed this long after its last deployment, even if it has visitors. 0s means never.").with_default("14d"),
         key("limit", Number, "The maximum number of previews that the project can have at a time."),
         key("create", Text, "A command that runs once, before a preview's first release command."),
         key("delete", Text, "A command that runs once, after a preview's last instance has stopped."),
