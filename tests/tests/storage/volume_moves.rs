@@ -182,6 +182,12 @@ fn volumes_refuse_unsafe_tasks_and_keep_owners_and_holes() -> Result {
     let empty_dir = |data: &Data| PathBuf::from(data.db.to_string_lossy().replace(".db.", ".empty."));
     chown(empty_dir(&old), Some(1_234), Some(1_234))?;
     File::create(old.uploads.join("sparse"))?.set_len(200_000_000)?;
+    // The dashboard asks again if the size, and with it the expected pause, changes before the answer.
+    wait::until("the size to be measured", TIMEOUT, || {
+        json_list(&show(&cluster), "volumes")
+            .iter()
+            .any(|volume| volume["bytes"].as_u64() >= Some(200_000_000))
+    })?;
     chrome.open(&url_at(&cluster, 0, &format!("/projects/{PROJECT}/production/volumes")))?;
     chrome.click("details[id^=MoveVolumes] summary")?;
     chrome.click_and_confirm("form[data-form=MoveVolumes] button")?;
