@@ -153,6 +153,7 @@ fn time_rollouts(site: &Site, table: &mut Table, floors: &Floors) -> Result {
         table.add(&format!("temps {line}"), seconds, floors.command + floors.proven_checks);
     }
     let seconds = time_prepared(settle, |round| site.temps(&format!("scale web={}", 4 + round)))?;
-    table.add("temps scale, by one instance", seconds, floors.command + floors.proven_checks / 3.0);
+    // The command does not wait for the new instance.
+    table.add("temps scale", seconds, floors.command + floors.write);
     Ok(())
 }
