@@ -160,9 +160,16 @@ fn restore_and_remove(cluster: &Cluster, walk: &Walk) -> Result {
         .reads_with(|| names(cluster))
         .undo_with(round.next())
         .run();
+    // The question says whether a database has a backup, and is asked again if that changes before the answer.
+    for name in NAMES {
+        wait::until("the first backup of a restored database", TIMEOUT, || {
+            run(cluster, &format!("show {name}"))
+                .is_ok_and(|database| !database["backups"]["restorable_until"].is_null())
+        })?;
+    }
     let round = Round::default();
     walk.form("RemoveDatabase", round.pick(["/databases/first", "/databases/second"]))
-        .asks("Remove the database")
+        .asks("can restore it from its backups")
         .says("The removal of")
         .reads_with(|| names(cluster))
         .undo_with(round.next())
