@@ -168,8 +168,9 @@ fn restore_and_remove(cluster: &Cluster, walk: &Walk) -> Result {
         })?;
     }
     let round = Round::default();
+    let effect = "An admin of the cluster can restore it from its backups";
     walk.form("RemoveDatabase", round.pick(["/databases/first", "/databases/second"]))
-        .asks("can restore it from its backups")
+        .asks(|| Ok(format!("Remove the database {}?\n\n{effect}", round.pick(NAMES)()?)))
         .says("The removal of")
         .reads_with(|| names(cluster))
         .undo_with(round.next())
