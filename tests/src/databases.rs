@@ -17,7 +17,7 @@ use crate::cluster::backend::Backend;
 use crate::cluster::deployment::{json_list, json_str};
 use crate::error::{Context, Result, TestError};
 use crate::faults::read_proc_file;
-use crate::machine::{Container, capture_stdout};
+use crate::machine::{Container, capture_stdout, mark_as_pulled};
 use crate::{parallel, wait};
 
 pub use plain::PlainServer;
@@ -62,8 +62,13 @@ pub fn base_image_archive() -> Result<PathBuf> {
 }
 
 pub fn load_base_image(cluster: &Cluster, node: usize, archive: &Path) -> Result {
-    docker(cluster, node, &["load", "--quiet", "--input", &archive.to_string_lossy()])?;
-    cluster.engine(node)?.tag("temps-test-debian:13", "debian", "13-slim")
+    const IMAGE: &str = "temps-test-debian:13";
+    let engine = cluster.engine(node)?;
+    if engine.image_id(IMAGE)?.is_none() {
+        engine.run_client(&["load", "--quiet", "--input", &archive.to_string_lossy()])?;
+    }
+    mark_as_pulled(engine, IMAGE)?;
+    engine.tag(IMAGE, "debian", "13-slim")
 }
 
 /// Gives every machine the image with the migration tools and the clients of queues.

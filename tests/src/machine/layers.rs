@@ -4,11 +4,13 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::{Machine, Switch, leftovers, run};
+use serde_json::json;
+
+use super::{Engine, Machine, Switch, leftovers, run};
 use crate::error::Result;
 
-/// Copies the unpacked image in `archive` to the engine that will start in `engine_dir`, so that loading it is
-/// quick.
+/// Copies the unpacked image in `archive` to the engine that will start in `engine_dir`, so that it need not be
+/// loaded.
 ///
 /// The layers' files are hard links, so this does nothing if `archive` is on another mount.
 pub(crate) fn share_layers(archive: &Path, engine_dir: &Path) -> Result {
@@ -20,6 +22,20 @@ pub(crate) fn share_layers(archive: &Path, engine_dir: &Path) -> Result {
         result => result.and_then(|()| fs::remove_file(probe))?,
     }
     copy_images(&unpack_once(archive)?, &data_dir)
+}
+
+/// Records a registry's digest for each layer of `image`, as a pull does. Otherwise the engine compresses the layers when
+/// a node first exports an image that is built on them, which takes half a minute for a large one.
+pub(crate) fn mark_as_pulled(engine: &Engine, image: &str) -> Result {
+    let records = engine.data_dir().join("image/overlay2/distribution/v2metadata-by-diffid/sha256");
+    fs::create_dir_all(&records)?;
+    let layers =
+        engine.run_client(&["image", "inspect", "--format", r#"{{join .RootFS.Layers " "}}"#, image])?;
+    for digest in layers.split_whitespace() {
+        let record = json!([{ "Digest": digest, "SourceRepository": "registry.example/base" }]);
+        fs::write(records.join(digest.trim_start_matches("sha256:")), record.to_string())?;
+    }
+    Ok(())
 }
 
 fn unpack_once(archive: &Path) -> Result<PathBuf> {

@@ -31,7 +31,7 @@ pub use self::containers::Container;
 pub use self::disk::Disk;
 pub use self::engine::Engine;
 pub(crate) use self::engine::{DOCKERD, newest_dockerd};
-pub(crate) use self::layers::share_layers;
+pub(crate) use self::layers::{mark_as_pulled, share_layers};
 pub use self::net::command_in_namespace;
 pub use self::net::{NetNamespace, Switch};
 pub use isolated::IsolatedNetwork;
