@@ -31,15 +31,19 @@ impl Cluster {
 
     /// Deploys the second release, with a baseline of `requests` successful requests to the first release.
     fn deploy_with_baseline(&mut self, spec: Spec, requests: u64) {
+        self.deploy_after(spec, counts(requests, 0));
+    }
+
+    fn deploy_after(&mut self, spec: Spec, old: ReleaseCounts) {
         self.deploy_with(bundle('b'), spec);
         self.plan();
         let stats = TrafficStats {
-            traffic: Traffic { requests, ..Traffic::default() },
-            releases: [(OLD_RELEASE, counts(requests, 0))].into(),
+            traffic: Traffic { requests: old.requests, app_errors: old.errors, ..Traffic::default() },
+            releases: [(OLD_RELEASE, old.clone())].into(),
         };
         let baseline = BaselineTraffic { duration: 300_000, stats };
         self.observe(NodeId(1), Observation::Baseline { deployment: SECOND_DEPLOY, baseline });
-        self.report_traffic(counts(requests, 0), ReleaseCounts::default());
+        self.report_traffic(old, ReleaseCounts::default());
     }
 
     fn replace_all_instances(&mut self) {
@@ -226,6 +230,21 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
         caveats(&cluster.state, &cluster.state.deployments[&SECOND_DEPLOY]),
         ["Not counted: some requests to n3, from which reports are missing"]
     );
+}
+
+#[test]
+fn late_errors_of_the_old_release_fail_the_deployment_only_if_it_worked_before() {
+    for (errors_before, phase) in [(600, Phase::Succeeded), (0, Phase::Failed)] {
+        let mut cluster = with_first_release();
+        cluster.deploy_after(web_spec(3), counts(1_000, errors_before));
+        cluster.replace_all_instances();
+        cluster.report_traffic(counts(1_100, errors_before + 60), counts(30, 0));
+        cluster.now += 120_000;
+        cluster.plan();
+        cluster.ack_routing_tables();
+        cluster.plan();
+        assert_eq!(cluster.phase_of(SECOND_DEPLOY), phase);
+    }
 }
 
 #[test]
