@@ -205,7 +205,7 @@ impl<'a> Watch<'a> {
     }
 
     pub(super) fn visitor_failures(&self, deployment: &Deployment) -> Option<Finding> {
-        visitors::failures(deployment, &self.release.spec.rollback, self.now)
+        visitors::failures(self.state, deployment, &self.release.spec.rollback, self.now)
             .filter(|_| !deployment.is_promoted)
     }
 

@@ -5,7 +5,8 @@
 
 use super::analysis::{MAX_PASSING_RATE, failure_limit};
 use crate::model::{
-    Conclusion, Deployment, Finding, MILLION, Millis, Ratio, RollbackRules, Traffic, TrafficStats,
+    ClusterState, Conclusion, Deployment, Finding, MILLION, Millis, Ratio, ReleaseCounts, ReleaseId,
+    RollbackRules, Traffic, TrafficStats, Verdict,
 };
 
 /// Number of failures above the limit that are needed to rule out chance. This margin is used instead of
@@ -14,11 +15,19 @@ const MIN_EXCESS: u64 = 4;
 
 /// Returns a finding if too many requests have failed. There are two checks:
 ///
-/// 1. The requests since the release went live, without those that the replaced releases served.
-/// 2. The requests of the whole deployment, if the application worked before it and no downtime was expected.
-///    A finding from this check has no `window`.
-pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Millis) -> Option<Finding> {
-    let before = failure_ratio(deployment.traffic.baseline_total().traffic);
+/// 1. The requests since the release went live. Reports lag, so these begin with the last responses of the replaced
+///    releases, whose failures are left out.
+/// 2. The requests of the whole deployment, if the application worked before it and no downtime was expected. The
+///    failures of a replaced release count only if it had worked too, because the baseline also covers earlier
+///    releases. A finding from this check has no `window`.
+pub(crate) fn failures(
+    state: &ClusterState,
+    deployment: &Deployment,
+    rules: &RollbackRules,
+    now: Millis,
+) -> Option<Finding> {
+    let baseline = deployment.traffic.baseline_total();
+    let before = failure_ratio(baseline.traffic);
     let limit = failure_limit(before, rules, MAX_PASSING_RATE);
     let judge = |traffic: Traffic, window| {
         let new = failure_ratio(traffic);
@@ -39,18 +48,38 @@ pub(crate) fn failures(deployment: &Deployment, rules: &RollbackRules, now: Mill
     };
     let live_for = now.saturating_sub(deployment.timings.live_at?);
     let worked_before = before.rate() <= rules.error_rate_floor && !deployment.expects_downtime;
-    judge(since_live(deployment)?, Some(live_for))
-        .or_else(|| judge(deployment.traffic.total().traffic, None).filter(|_| worked_before))
+    let had_worked = |release| {
+        let failures = baseline.releases.get(&release).map(ReleaseCounts::ratio_with_unanswered);
+        let failures = failures.unwrap_or_default();
+        failures.rate() <= rules.error_rate_floor
+            && (failures.total >= rules.min_requests || state.verdict(release) == Verdict::Good)
+    };
+    let is_new = |release| release == deployment.to;
+    judge(counting(&deployment.traffic.split_at_watch().1?, is_new), Some(live_for)).or_else(|| {
+        let traffic = counting(&deployment.traffic.total(), |release| is_new(release) || had_worked(release));
+        judge(traffic, None).filter(|_| worked_before)
+    })
 }
 
-/// Reports lag, so the counts of the watch period begin with the last responses of the replaced releases. In a short
-/// watch period, their errors would fail the deployment that has repaired them.
-fn since_live(deployment: &Deployment) -> Option<Traffic> {
-    let TrafficStats { traffic, releases } = deployment.traffic.split_at_watch().1?;
-    let replaced = releases.iter().filter(|(id, _)| **id != deployment.to);
-    Some(replaced.fold(traffic, |traffic, (_, counts)| {
-        traffic.since(Traffic { requests: counts.requests, app_errors: counts.errors, ..Traffic::default() })
-    }))
+/// Returns the visitors' requests, without the failures of the releases that do not count.
+///
+/// A release's counters come from its instances' nodes and the visitors' from the edges that they reached, so either can
+/// be ahead. Therefore only failures are removed, and as many always stay as the releases that count have reported.
+fn counting(stats: &TrafficStats, counts: impl Fn(ReleaseId) -> bool) -> Traffic {
+    let (mut counted, mut others) = (ReleaseCounts::default(), ReleaseCounts::default());
+    for (release, release_counts) in &stats.releases {
+        if counts(*release) { &mut counted } else { &mut others }.add(release_counts);
+    }
+    let removable = |seen: u64, counter: fn(&ReleaseCounts) -> u64| {
+        seen.saturating_sub(counter(&counted)).min(counter(&others))
+    };
+    let removed = Traffic {
+        app_errors: removable(stats.traffic.app_errors, |counts| counts.errors),
+        reset: removable(stats.traffic.reset, |counts| counts.reset),
+        unanswered: removable(stats.traffic.unanswered, |counts| counts.unanswered),
+        ..Traffic::default()
+    };
+    stats.traffic.since(Traffic { requests: removed.errors(), ..removed })
 }
 
 fn failure_ratio(traffic: Traffic) -> Ratio {

@@ -3,7 +3,7 @@
 use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::Observation;
 use crate::model::{
-    BaselineTraffic, DeploymentId, EnvironmentId, EventKind, Excused, LatencyHistogram, NodeId,
+    BaselineTraffic, Cause, DeploymentId, EnvironmentId, EventKind, Excused, LatencyHistogram, NodeId,
     ObservedState, Phase, REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
     latency_bucket,
 };
@@ -18,32 +18,44 @@ fn counts(requests: u64, errors: u64) -> ReleaseCounts {
     ReleaseCounts { requests, errors, ..ReleaseCounts::default() }
 }
 
+/// Returns the report of an edge whose visitors were all served by its own node.
+fn served<const N: usize>(releases: [(ReleaseId, ReleaseCounts); N]) -> TrafficStats {
+    let mut sum = ReleaseCounts::default();
+    releases.iter().for_each(|(_, counts)| sum.add(counts));
+    let ReleaseCounts { requests, errors: app_errors, reset, .. } = sum;
+    let traffic = Traffic { requests, app_errors, reset, ..Traffic::default() };
+    TrafficStats { traffic, releases: releases.into() }
+}
+
 impl Cluster {
     /// Reports the cumulative request counts of n1's edge.
     fn report_traffic(&mut self, old: ReleaseCounts, new: ReleaseCounts) {
-        let (requests, app_errors) = (old.requests + new.requests, old.errors + new.errors);
-        let stats = TrafficStats {
-            traffic: Traffic { requests, app_errors, ..Traffic::default() },
-            releases: [(OLD_RELEASE, old), (NEW_RELEASE, new)].into(),
-        };
-        self.observe(NodeId(1), Observation::Traffic { environment: EnvironmentId(1), stats });
+        self.report_from(1, served([(OLD_RELEASE, old), (NEW_RELEASE, new)]));
+    }
+
+    fn report_from(&mut self, node: u64, stats: TrafficStats) {
+        self.observe(NodeId(node), Observation::Traffic { environment: EnvironmentId(1), stats });
     }
 
     /// Deploys the second release, with a baseline of `requests` successful requests to the first release.
     fn deploy_with_baseline(&mut self, spec: Spec, requests: u64) {
-        self.deploy_after(spec, counts(requests, 0));
+        self.deploy_after(spec, served([(OLD_RELEASE, counts(requests, 0))]));
     }
 
-    fn deploy_after(&mut self, spec: Spec, old: ReleaseCounts) {
+    fn deploy_after(&mut self, spec: Spec, stats: TrafficStats) {
         self.deploy_with(bundle('b'), spec);
         self.plan();
-        let stats = TrafficStats {
-            traffic: Traffic { requests: old.requests, app_errors: old.errors, ..Traffic::default() },
-            releases: [(OLD_RELEASE, old.clone())].into(),
-        };
-        let baseline = BaselineTraffic { duration: 300_000, stats };
+        let baseline = BaselineTraffic { duration: 300_000, stats: stats.clone() };
         self.observe(NodeId(1), Observation::Baseline { deployment: SECOND_DEPLOY, baseline });
-        self.report_traffic(old, ReleaseCounts::default());
+        self.report_from(1, stats);
+    }
+
+    fn end_watch_period(&mut self) -> Phase {
+        self.now += 140_000;
+        self.plan();
+        self.ack_routing_tables();
+        self.plan();
+        self.phase_of(SECOND_DEPLOY)
     }
 
     fn replace_all_instances(&mut self) {
@@ -234,16 +246,44 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
 
 #[test]
 fn late_errors_of_the_old_release_fail_the_deployment_only_if_it_worked_before() {
-    for (errors_before, phase) in [(600, Phase::Succeeded), (0, Phase::Failed)] {
+    let resets = |requests, reset| ReleaseCounts { requests, reset, ..ReleaseCounts::default() };
+    for failing in [counts, resets] {
+        for (errors_before, phase) in [(600, Phase::Succeeded), (0, Phase::Failed)] {
+            let mut cluster = with_first_release();
+            cluster.deploy_after(web_spec(3), served([(OLD_RELEASE, failing(1_000, errors_before))]));
+            cluster.replace_all_instances();
+            cluster.report_traffic(failing(1_100, errors_before + 60), counts(30, 0));
+            assert_eq!(cluster.end_watch_period(), phase);
+        }
+    }
+}
+
+#[test]
+fn repair_succeeds_although_an_earlier_release_dominates_the_baseline() {
+    let mut cluster = with_first_release();
+    let earlier = (ReleaseId(9), counts(5_000, 0));
+    cluster.deploy_after(web_spec(3), served([earlier.clone(), (OLD_RELEASE, counts(100, 60))]));
+    cluster.report_from(1, served([earlier, (OLD_RELEASE, counts(500, 300)), (NEW_RELEASE, counts(200, 0))]));
+    cluster.replace_all_instances();
+    assert_eq!(cluster.end_watch_period(), Phase::Succeeded);
+}
+
+#[test]
+fn late_report_of_another_node_does_not_change_the_outcome() {
+    // The visitors' edge had counted the old release's requests before the watch period.
+    for (old, new, phase) in
+        [(counts(100, 60), counts(15, 10), Phase::Failed), (counts(500, 0), counts(300, 6), Phase::Succeeded)]
+    {
         let mut cluster = with_first_release();
-        cluster.deploy_after(web_spec(3), counts(1_000, errors_before));
+        cluster.deploy_with_baseline(web_spec(3), 1_000);
+        cluster.report_from(2, TrafficStats::default());
         cluster.replace_all_instances();
-        cluster.report_traffic(counts(1_100, errors_before + 60), counts(30, 0));
-        cluster.now += 120_000;
-        cluster.plan();
-        cluster.ack_routing_tables();
-        cluster.plan();
-        assert_eq!(cluster.phase_of(SECOND_DEPLOY), phase);
+        cluster.report_traffic(counts(1_000, 0), new);
+        cluster.report_from(2, TrafficStats { traffic: Traffic::default(), ..served([(OLD_RELEASE, old)]) });
+        assert_eq!(cluster.end_watch_period(), phase);
+        let finding = cluster.state.deployments[&SECOND_DEPLOY].cause.as_deref();
+        let is_blamed = matches!(finding, Some(Cause::Traffic { finding }) if finding.window.is_some());
+        assert_eq!(is_blamed, phase == Phase::Failed);
     }
 }
 
