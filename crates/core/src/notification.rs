@@ -219,9 +219,9 @@ fn advice(topic: Topic) -> Option<&'static str> {
             "If one more node is lost, the cluster loses quorum and rejects changes until a node returns; applications keep serving. Next: temps nodes list",
         ),
         Topic::CertificateFailed => Some(
-            "The certificate order is retried automatically. Next: temps domains list, temps domains verify NAME",
+            "The certificate order is retried automatically. Next: temps domains list --all, temps domains verify NAME",
         ),
-        Topic::CertificateExpiring => Some("Next: temps domains list"),
+        Topic::CertificateExpiring => Some("Next: temps domains list --all"),
         Topic::BackupFailed => Some("The backup is retried automatically. Next: temps backups list"),
         Topic::DiskLow => Some("Deployments that need more space are refused. Next: temps nodes list"),
         Topic::NodeDegraded => Some("Next: temps doctor"),

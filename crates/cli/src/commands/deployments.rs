@@ -123,7 +123,7 @@ pub enum DeploymentsCommand {
     },
     /// Keep a live release that is still being watched
     #[command(
-        after_help = "This ends the watch period or the probation of the deployment's release. The release then counts as good, and\n\
+        after_help = "This ends the watch of the deployment's release, even after the deployment. The release then counts as good, and\n\
         is not rolled back automatically. `temps status --check` still reports failing requests."
     )]
     Keep(DeploymentArgs),

@@ -214,7 +214,7 @@ async fn remove(
         let found =
             sets.iter().find_map(|set| Some((set, set.volumes.iter().find(|volume| volume.id == *id)?)));
         let (set, volume) = found.ok_or_else(|| {
-            Failure::other(format!("there is no volume v{id}")).help("see  temps volumes list")
+            Failure::other(format!("there is no volume v{id}")).help("see  temps volumes list --all")
         })?;
         console.check_owner(&format!("v{id}"), (&set.project, &set.environment), owner)?;
         if volume.state() == Some(VolumeState::InUse) {
@@ -255,6 +255,6 @@ async fn fetch_target(console: &mut Console, target: &Target) -> Result<Environm
     let sets = fetch(&console.client()?, &project, &environment).await?.environments;
     sets.into_iter().find(|set| !set.removed).ok_or_else(|| {
         Failure::other(escape(&format!("{project} ({environment}) has no volumes")))
-            .help("see  temps volumes list")
+            .help("see  temps volumes list --all")
     })
 }

@@ -77,7 +77,7 @@ fn add_certificate(
     // Quote a wildcard, so that the shell does not expand it.
     let argument = if name.starts_with('*') { format!("'{name}'") } else { name.to_owned() };
     let (purpose, command) = match is_ordered {
-        _ if owner == Owner::Cluster => ("For details", "temps domains list".to_owned()),
+        _ if owner == Owner::Cluster => ("For details", "temps domains list --all".to_owned()),
         true => ("To find the cause", format!("temps domains verify {argument}")),
         false => (
             "To replace it",

@@ -44,7 +44,7 @@ pub(super) async fn run(console: &mut Console, args: AdoptArgs) -> Result<Code, 
     let (client, id) = (console.client()?, args.volume);
     let list = fetch(&client, "", "").await?;
     let source = find(&list, id).ok_or_else(|| {
-        Failure::other(format!("there is no kept volume v{id}")).help("see  temps volumes list")
+        Failure::other(format!("there is no kept volume v{id}")).help("see  temps volumes list --all")
     })?;
     if source.set.is_some() || args.into.is_some() {
         versions::require(&console.client()?, "adopting this volume").await?;
