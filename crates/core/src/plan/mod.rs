@@ -179,9 +179,9 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     }
     jobs::plan_runs(state, environment, now, plan);
     if let Some(deployment) = state.active_deployment(environment.id) {
-        match takeover::plan_takeover(state, environment, deployment, now) {
-            actions if actions.is_empty() => advance_deployment(state, environment, deployment, now, plan),
-            actions => plan.actions.extend(actions),
+        match takeover::plan_takeover(state, environment, deployment, now, plan) {
+            None => advance_deployment(state, environment, deployment, now, plan),
+            Some(actions) => plan.actions.extend(actions),
         }
     } else if let Some(queued) =
         state.queued_deployment(environment.id).filter(|d| takeover::may_begin(state, d))

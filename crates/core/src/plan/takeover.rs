@@ -3,53 +3,49 @@
 //! replace them again.
 
 use super::judge::Watch;
-use super::{rollback, target, watch};
+use super::{Plan, receipt, rollback, target, watch};
 use crate::command::Action;
 use crate::databases::is_alive;
 use crate::model::{Cause, ClusterState, Deployment, Environment, Instance, Millis, Phase, RELEASE_PROCESS};
 use crate::rollout::order;
 
-/// Returns the actions that end the active deployment and start the queued one. Returns no actions if the
-/// queued deployment must keep waiting.
+/// Returns the actions that end the active deployment and start the queued one, which are none while the edges send
+/// their last counts. Returns `None` if the active deployment goes on.
 pub(super) fn plan_takeover(
     state: &ClusterState,
     environment: &Environment,
     deployment: &Deployment,
     now: Millis,
-) -> Vec<Action> {
-    let Some(queued_deployment) = state.queued_deployment(deployment.environment) else { return Vec::new() };
+    plan: &mut Plan,
+) -> Option<Vec<Action>> {
+    let queued_deployment = state.queued_deployment(deployment.environment)?;
     // The active deployment's release command must exit before another deployment may start.
     let command = deployment.command_or_rehearsal().and_then(|id| state.instances.get(&id));
     if deployment.contracts_schema && deployment.phase != Phase::Reverting
         || command.is_some_and(Instance::occupies_node)
+        || !may_begin(state, queued_deployment)
     {
-        return Vec::new();
-    }
-    if !may_begin(state, queued_deployment) {
-        return Vec::new();
+        return None;
     }
     let end = |phase| Action::End { deployment: deployment.id, phase };
     let begin = Action::Begin { deployment: queued_deployment.id };
     match (deployment.phase, &deployment.cancelled_by) {
         (Phase::Stepping | Phase::Watching, Some(cancelled_by)) => {
             let cause = Cause::Cancelled { actor: cancelled_by.clone() };
-            [
-                target::leave_deployment(state, environment, deployment, cause),
-                vec![end(Phase::Cancelled), begin],
-            ]
-            .concat()
+            let leave = target::leave_deployment(state, environment, deployment, cause);
+            Some([leave, vec![end(Phase::Cancelled), begin]].concat())
         }
         (Phase::Watching, None) if rollback::rollback_cause(state, deployment, now).is_none() => {
             let live_at = deployment.timings.live_at.unwrap_or_default();
-            match Watch::of_deployment(state, deployment, now) {
-                Some(watch) if !watch.delays_end(deployment, live_at) => {
-                    [watch::end(state, deployment, &watch, now), vec![begin]].concat()
-                }
-                Some(_) | None => Vec::new(),
+            let watch = Watch::of_deployment(state, deployment, now)
+                .filter(|watch| !watch.delays_end(deployment, live_at))?;
+            if !receipt::collect(state, deployment, now, plan) {
+                return Some(Vec::new());
             }
+            Some([watch::end(state, deployment, &watch, now), vec![begin]].concat())
         }
-        (Phase::Reverting, _) => vec![end(phase_after_revert(deployment)), begin],
-        _ => Vec::new(),
+        (Phase::Reverting, _) => Some(vec![end(phase_after_revert(deployment)), begin]),
+        _ => None,
     }
 }
 

@@ -245,6 +245,22 @@ fn receipt_has_the_last_failures_and_names_a_silent_node() {
 }
 
 #[test]
+fn receipt_has_the_last_failures_before_the_next_deployment() {
+    let mut cluster = with_first_release();
+    cluster.deploy_with_baseline(web_spec(3), 1_000);
+    cluster.replace_all_instances();
+    cluster.report_traffic(counts(1_000, 0), counts(500, 0));
+    cluster.deploy_with(bundle('c'), web_spec(3));
+    cluster.plan();
+    cluster.report_traffic(counts(1_000, 0), counts(503, 3));
+    cluster.ack_routing_tables();
+    cluster.plan();
+    assert_eq!(cluster.phase_of(SECOND_DEPLOY), Phase::Succeeded);
+    let errors = |id| cluster.state.deployments[&id].traffic.total().traffic.app_errors;
+    assert_eq!([SECOND_DEPLOY, DeploymentId(3)].map(errors), [3, 0]);
+}
+
+#[test]
 fn late_errors_of_the_old_release_fail_the_deployment_only_if_it_worked_before() {
     let resets = |requests, reset| ReleaseCounts { requests, reset, ..ReleaseCounts::default() };
     for failing in [counts, resets] {
