@@ -209,7 +209,7 @@ impl Change<'_> {
             && !new.is_older_than(live);
         (is_dropped && self.to.spec.preview.is_none() && !self.is_repair()).then(|| {
             let text = format!(
-                "This would undo somebody else's work: {} is deployed, and is not in the history of {}. Pull first.",
+                "This would undo somebody else's work: {} is deployed, and is not in the history of {}. Pull it first, from its author or your shared repository.",
                 live.summary(),
                 new.short_hash()
             );
