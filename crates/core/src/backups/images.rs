@@ -7,7 +7,7 @@ use super::{default_destination, restore_source, saved_contents};
 use crate::model::{
     Artifact, ClusterState, DAY, Environment, EnvironmentStatus, Millis, Phase, Release, SavedImage,
 };
-use crate::rollout::rollback_target::{goes_further_back, older_deployments};
+use crate::rollout::rollback_target::{has_only_rollbacks_open, older_deployments};
 use crate::workload::Workload;
 use crate::{recovery, sort};
 
@@ -49,9 +49,9 @@ pub(crate) fn releases_of<'a>(
     environment: &'a Environment,
 ) -> impl Iterator<Item = &'a Release> {
     let live = state.live_release(environment);
-    let replaced = environment
-        .current
-        .filter(|id| Some(*id) != live.map(|release| release.id) && !goes_further_back(state, environment));
+    let replaced = environment.current.filter(|id| {
+        Some(*id) != live.map(|release| release.id) && !has_only_rollbacks_open(state, environment)
+    });
     let older = || {
         older_deployments(state, environment, state.rotated_secrets(environment))
             .find(|d| d.took_effect())

@@ -4,7 +4,7 @@ use super::{Comparison, Request, Trial};
 use crate::command::Rejection;
 use crate::databases::routing::find_unlinked;
 use crate::model::{ClusterState, DeploymentId, RotatedSecrets};
-use crate::rollout::rollback_target::{goes_further_back, next_older_target_with};
+use crate::rollout::rollback_target::{goes_further_back, next_older_target_with, watches_restart};
 
 /// Returns the deployment before the current one. `None` leaves the decision to `apply`, which then either rolls
 /// back an unfinished deployment or reports that there is no target.
@@ -22,6 +22,11 @@ pub(super) fn default_target(
         return Err(invalid(format!(
             "the earlier releases of {project} {environment} differ only in secrets that have been rotated, which a rollback keeps. \
              To restore their earlier values, run: temps rollback -p {project} -e {environment} --restore-secrets"
+        )));
+    }
+    if older_target.is_none() && watches_restart(state, env) {
+        return Err(invalid(format!(
+            "nothing was rolled back: {project} {environment} was only restarted, and no earlier release is retained"
         )));
     }
     // Report "already runs the oldest retained release" only if no deployment is active. An active deployment

@@ -85,6 +85,20 @@ pub(crate) fn is_same(
 /// unfinished deployment, or repeats the unfinished rollback.
 #[must_use]
 pub fn goes_further_back(state: &ClusterState, environment: &Environment) -> bool {
+    has_only_rollbacks_open(state, environment) || watches_restart(state, environment)
+}
+
+/// Whether the newest deployment is live, and has changed nothing. Undoing it would leave the same code serving.
+pub(crate) fn watches_restart(state: &ClusterState, environment: &Environment) -> bool {
+    let newest = state.open_deployments_of(environment.id).next();
+    let watched =
+        newest.filter(|d| !d.is_rollback() && d.phase == Phase::Watching && d.cancelled_by.is_none());
+    let releases = state.release(watched.map(|d| d.to)).zip(state.release(environment.current));
+    releases.is_some_and(|(new, current)| new.is_equivalent(current) && new.artifact == current.artifact)
+}
+
+/// Whether no deployment is unfinished, except a rollback that is being watched.
+pub(crate) fn has_only_rollbacks_open(state: &ClusterState, environment: &Environment) -> bool {
     state.open_deployments_of(environment.id).next().is_none()
         || watched_rollback(state, environment).is_some()
 }

@@ -304,6 +304,25 @@ fn rollback_in_the_watch_period_brings_back_what_was_removed() {
 }
 
 #[test]
+fn rollback_after_a_restart_that_changed_nothing_leaves_the_restarted_code() {
+    let restart_after = |specs: &[Spec]| {
+        let mut world = World::after(specs.to_vec());
+        world.watch(with(|_| {}), Behaviour::Good);
+        let id = world.submit(Intent::Restart { no_rollback: false }, &[]);
+        while world.state.deployments[&id].phase < Phase::Watching {
+            world.tick();
+        }
+        world
+    };
+    let mut world = restart_after(&[with(|_| {})]);
+    world.submit(rollback(None), &[]);
+    world.settle(TIMEOUT);
+    assert_eq!(world.current().id, world.state.deployments[&DeploymentId(1)].to);
+    let rejection = restart_after(&[]).compare(rollback(None)).unwrap_err().to_string();
+    assert!(rejection.contains("was only restarted, and no earlier release is retained"), "{rejection}");
+}
+
+#[test]
 fn rollback_mounts_the_live_volume_where_the_old_code_expects_it() {
     let volumes = |rows: &[(&str, &str)]| {
         with(|s| s.volumes = rows.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect())
