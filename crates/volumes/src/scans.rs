@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use temps_core::command::DataReport;
 use temps_core::container_data::MAX_UNSAVED_PATHS;
 use temps_core::databases;
-use temps_core::model::{ClusterState, DeploymentId, Instance, InstanceId, ObservedState, UnsavedData};
+use temps_core::model::{
+    ClusterState, Deployment, DeploymentId, Instance, InstanceId, ObservedState, UnsavedData,
+};
 use tokio::time::sleep;
 use tracing::debug;
 
@@ -64,8 +66,8 @@ pub(crate) async fn report_image_volumes(node: &VolumeNode, engine: &VolumeEngin
 }
 
 /// Scans each instance's writable layer for application data, and reports the paths found. An instance is
-/// scanned periodically, and also when a deployment is about to replace it. Only one scan runs at a time.
-/// Never returns.
+/// scanned periodically, and also when a deployment is about to replace it. Only one scan runs at a time, and none
+/// while a rollback needs the processor to start instances. Never returns.
 pub(crate) async fn report_layers(node: &VolumeNode, engine: &VolumeEngine) {
     let mut schedules = BTreeMap::new();
     let mut idle_until = Instant::now();
@@ -80,10 +82,12 @@ pub(crate) async fn report_layers(node: &VolumeNode, engine: &VolumeEngine) {
             let first =
                 ScanSchedule { due_at: now + FIRST_SCAN_DELAY, interval: FIRST_SCAN_DELAY, deployment: None };
             let schedule = schedules.entry(*id).or_insert(first);
-            let deployment = state
-                .active_deployment(instance.environment)
-                .filter(|d| d.to != instance.release)
-                .map(|d| d.id);
+            let deployment =
+                state.active_deployment(instance.environment).filter(|d| d.to != instance.release);
+            if deployment.is_some_and(Deployment::is_rollback) {
+                continue;
+            }
+            let deployment = deployment.map(|d| d.id);
             let is_urgent = deployment > schedule.deployment && schedule.interval < SLOW_SCAN_INTERVAL;
             if is_urgent || now >= schedule.due_at.max(idle_until) {
                 candidates.push((!is_urgent, schedule.due_at, *id, deployment));
