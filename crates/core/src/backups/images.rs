@@ -43,7 +43,7 @@ pub(crate) fn is_recoverable(state: &ClusterState, environment: &Environment) ->
         && !matches!(Workload::of(state, environment), Workload::DatabasePart(..))
 }
 
-/// Returns the live release, followed by the release that a rollback would restore.
+/// Returns the live release, followed by the one that it is replacing, or else by the next older one.
 pub(crate) fn releases_of<'a>(
     state: &'a ClusterState,
     environment: &'a Environment,

@@ -3,7 +3,7 @@
 use super::{Comparison, Request, Trial};
 use crate::command::Rejection;
 use crate::databases::routing::find_unlinked;
-use crate::model::{ClusterState, DeploymentId, RotatedSecrets};
+use crate::model::{ClusterState, DeploymentId, DeploymentKind, Phase, RotatedSecrets};
 use crate::rollout::rollback_target::{goes_further_back, next_older_target_with, watches_restart};
 
 /// Returns the deployment before the current one. `None` leaves the decision to `apply`, which then either rolls
@@ -13,10 +13,18 @@ pub(super) fn default_target(
     Request { project, environment, .. }: &Request,
     secrets: Option<RotatedSecrets>,
 ) -> Result<Option<DeploymentId>, Rejection> {
-    let Some(env) = state.environment(project, environment).filter(|env| goes_further_back(state, env))
-    else {
-        return Ok(None);
-    };
+    let Some(env) = state.environment(project, environment) else { return Ok(None) };
+    if !goes_further_back(state, env) {
+        // `apply` would return to the current release, which an unfinished rollback is leaving.
+        let is_followed = state.queued_deployment(env.id).is_some_and(|queued| !queued.is_rollback());
+        let active = state.active_deployment(env.id);
+        let active =
+            active.filter(|d| is_followed && d.cancelled_by.is_none() && d.phase != Phase::Reverting);
+        return Ok(match active.map(|d| d.kind) {
+            Some(DeploymentKind::Rollback { target }) => Some(target),
+            Some(DeploymentKind::Deploy) | None => None,
+        });
+    }
     let older_target = next_older_target_with(state, env, secrets.unwrap_or(RotatedSecrets::Keep));
     if older_target.is_none() && next_older_target_with(state, env, RotatedSecrets::Restore).is_some() {
         return Err(invalid(format!(
@@ -26,7 +34,7 @@ pub(super) fn default_target(
     }
     if older_target.is_none() && watches_restart(state, env) {
         return Err(invalid(format!(
-            "nothing was rolled back: {project} {environment} was only restarted, and no earlier release is retained"
+            "nothing was rolled back: {project} {environment} was only restarted, and no earlier release can be started"
         )));
     }
     // Report "already runs the oldest retained release" only if no deployment is active. An active deployment

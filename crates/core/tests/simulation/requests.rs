@@ -319,7 +319,20 @@ fn rollback_after_a_restart_that_changed_nothing_leaves_the_restarted_code() {
     world.settle(TIMEOUT);
     assert_eq!(world.current().id, world.state.deployments[&DeploymentId(1)].to);
     let rejection = restart_after(&[]).compare(rollback(None)).unwrap_err().to_string();
-    assert!(rejection.contains("was only restarted, and no earlier release is retained"), "{rejection}");
+    assert!(rejection.contains("was only restarted, and no earlier release can be started"), "{rejection}");
+}
+
+#[test]
+fn rollback_of_a_deployment_that_waits_for_a_rollback_does_not_return_to_the_abandoned_release() {
+    let mut world = World::after([with(|_| {}), with(|_| {})]);
+    let id = world.submit(rollback(None), &[]);
+    while world.state.deployments[&id].phase < Phase::Stepping {
+        world.tick();
+    }
+    world.deploy(with(|_| {}), Behaviour::Good).result().unwrap();
+    world.submit(rollback(None), &[]);
+    world.settle(TIMEOUT);
+    assert_eq!(world.current().id, world.state.deployments[&DeploymentId(1)].to);
 }
 
 #[test]
