@@ -52,7 +52,7 @@ pub(crate) fn failures(
         let failures = baseline.releases.get(&release).map(ReleaseCounts::ratio_with_unanswered);
         let failures = failures.unwrap_or_default();
         failures.rate() <= rules.error_rate_floor
-            && (failures.total >= rules.min_requests || state.verdict(release) == Verdict::Good)
+            && (failures.total > 0 || state.verdict(release) == Verdict::Good)
     };
     let is_new = |release| release == deployment.to;
     judge(counting(&deployment.traffic.split_at_watch().1?, is_new), Some(live_for)).or_else(|| {

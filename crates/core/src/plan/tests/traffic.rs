@@ -4,7 +4,7 @@ use super::{Cluster, bundle, web_spec, with_first_release};
 use crate::command::Observation;
 use crate::model::{
     BaselineTraffic, Cause, DeploymentId, EnvironmentId, EventKind, Excused, LatencyHistogram, NodeId,
-    ObservedState, Phase, REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats,
+    ObservedState, Phase, REPORT_TIMEOUT, ReleaseCounts, ReleaseId, Spec, Traffic, TrafficStats, Verdict,
     latency_bucket,
 };
 use crate::rollout::caveats::caveats;
@@ -272,6 +272,16 @@ fn late_errors_of_the_old_release_fail_the_deployment_only_if_it_worked_before()
             assert_eq!(cluster.end_watch_period(), phase);
         }
     }
+}
+
+#[test]
+fn deployment_that_breaks_an_unproven_release_of_a_quiet_site_fails() {
+    let mut cluster = with_first_release();
+    cluster.state.releases.get_mut(&OLD_RELEASE).unwrap().verdict = Verdict::Unproven;
+    cluster.deploy_with_baseline(web_spec(3), 5);
+    cluster.report_traffic(counts(25, 20), counts(0, 0));
+    cluster.replace_all_instances();
+    assert_eq!(cluster.end_watch_period(), Phase::Failed);
 }
 
 #[test]
