@@ -66,8 +66,8 @@ pub(crate) async fn report_image_volumes(node: &VolumeNode, engine: &VolumeEngin
 }
 
 /// Scans each instance's writable layer for application data, and reports the paths found. An instance is
-/// scanned periodically, and also when a deployment is about to replace it. Only one scan runs at a time, and none
-/// while a rollback needs the processor to start instances. Never returns.
+/// scanned periodically, and also when a deployment is about to replace it. The instances that a rollback replaces
+/// are left out, because it needs the processor. Only one scan runs at a time. Never returns.
 pub(crate) async fn report_layers(node: &VolumeNode, engine: &VolumeEngine) {
     let mut schedules = BTreeMap::new();
     let mut idle_until = Instant::now();

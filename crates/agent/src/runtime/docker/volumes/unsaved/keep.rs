@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
 use bollard::query_parameters::RemoveContainerOptionsBuilder;
+use futures_util::TryFutureExt;
 use temps_core::container_data::layer::{Finding, JOURNAL_SUFFIXES, split};
 use temps_core::container_data::{budget, is_disposable};
 use temps_core::model::{InstanceId, KeptData, ReleaseId, UnsavedData, UnsavedKind, is_one_off_process};
@@ -92,7 +93,9 @@ impl DockerRuntime {
     /// Copies the data in a container's writable layer into volumes. Fails only if the engine is unavailable.
     /// Other errors are not returned, because they would recur on each retry and block the rollout.
     async fn keep_layer_data(&self, container: &Container, instance: InstanceId) -> Result<(), EngineError> {
-        let findings = match self.scan_changes(container).await {
+        // Try twice, because the last scan of the running container may be an hour old.
+        let scan = || self.scan_changes(container);
+        let findings = match scan().or_else(|_| scan()).await {
             Ok(findings) => findings,
             Err(error) => {
                 tracing::warn!(container = container.id, %error, "failed to scan a container for data");
