@@ -1,4 +1,4 @@
-"""Runs the third or fourth tier, part by part. It leaves out the tests that have passed with the same sources."""
+"""Runs the third or fourth tier, stage by stage. It leaves out the tests that have passed with the same sources."""
 
 import argparse
 import json
@@ -13,9 +13,15 @@ from common import BUILD, call, duration, run_main
 from reports import Result, TestId
 
 NEXTEST = "tests/runner/nextest"
-SUITES = ["deploys", "faults", "nodes", "refusals", "browsers", "dashboard", "containers", "storage", "drivers"]
+# The parts of a stage share one run of nextest, because a core is idle at the end of each run.
 # Only a release tests the installation. It comes first, because the other parts test the optimised program that it builds.
-PARTS = ["installation", "crates", *SUITES]
+STAGES = [
+    ["installation"],
+    ["crates"],
+    ["deploys", "faults", "nodes", "refusals", "browsers"],
+    ["dashboard", "containers", "storage", "drivers"],
+]
+PARTS = [part for stage in STAGES for part in stage]
 INSTALL_TEST = ("temps-tests::drivers", "installation::readme_commands_install_a_program_that_deploys")
 REPORTS = Path(os.environ.get("CARGO_TARGET_DIR", "target"), "test-reports")
 # nextest writes here even if Cargo builds elsewhere.
@@ -35,7 +41,7 @@ def part_of(test: TestId) -> str:
     suite = test[0].removeprefix("temps-tests::")
     if suite == "drivers" and test[1].startswith("installation::"):
         return "installation"
-    return suite if suite in SUITES else "crates"
+    return suite if suite in PARTS else "crates"
 
 
 def list_tests(*selection: str) -> list[TestId]:
@@ -65,8 +71,8 @@ def choose_program(sources: str) -> list[str]:
     return [f"TEMPS_KEEP_PROGRAM={installed}", *([f"TEMPS_BIN={program}"] if program else [])]
 
 
-def run_part(part: str, tests: list[TestId], sources: str) -> None:
-    filters = [f"--filterset=binary_id(={program}) & test(={name})" for program, name in tests]
+def run_stage(name: str, tests: list[TestId], sources: str) -> None:
+    filters = [f"--filterset=binary_id(={program}) & test(={test})" for program, test in tests]
     JUNIT_FILE.unlink(missing_ok=True)
     wrappers = ["env", *choose_program(sources), "tests/runner/with-releases", "tests/runner/with-engine"]
     try:
@@ -75,7 +81,7 @@ def run_part(part: str, tests: list[TestId], sources: str) -> None:
         # File the results under "unknown" if the sources have changed or an override is set. Only `--keep` accepts
         # those.
         is_unchanged = reports.hash_sources() == sources
-        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged and not overrides() else "unknown"), part)
+        reports.keep(JUNIT_FILE, REPORTS / (sources if is_unchanged and not overrides() else "unknown"), name)
     if not is_unchanged:
         sys.exit("The sources have changed during the run. To continue with its results, add --keep.")
 
@@ -128,18 +134,19 @@ def main() -> None:
     def results() -> dict[TestId, Result]:
         return reports.latest_results(REPORTS, "*" if options.keep else sources)
 
-    def left_in(part: str) -> list[TestId]:
+    def left_in(chosen: list[str]) -> list[TestId]:
         passed = {test for test, result in results().items() if result.has_passed}
-        return [test for test in tests if part_of(test) == part and test not in passed]
+        return [test for test in tests if part_of(test) in chosen and test not in passed]
 
     try:
-        for part in parts:
-            if left := left_in(part):
-                print(f"\n=== {part}: {len(left)} tests to run", flush=True)
-                run_part(part, left, sources)
+        for stage in STAGES:
+            chosen = [part for part in stage if part in parts]
+            if left := left_in(chosen):
+                print(f"\n=== {', '.join(chosen)}: {len(left)} tests to run", flush=True)
+                run_stage("-".join(chosen), left, sources)
     finally:
         print_summary(tests, results(), sources)
-    if any(left_in(part) for part in parts):
+    if left_in(parts):
         sys.exit(1)
 
 

@@ -30,7 +30,7 @@ def hash_sources() -> str:
         return subprocess.check_output(["git", "write-tree"], env=variables, text=True)[:12]
 
 
-def keep(report: Path, directory: Path, part: str) -> None:
+def keep(report: Path, directory: Path, name: str) -> None:
     """Moves a report into `directory`. A report that was cut off proves nothing, so it is left where it is."""
     try:
         tree = ElementTree.parse(report)
@@ -38,7 +38,7 @@ def keep(report: Path, directory: Path, part: str) -> None:
         return
     directory.mkdir(parents=True, exist_ok=True)
     tree.write(directory / "partial")
-    (directory / "partial").rename(directory / f"{datetime.now(timezone.utc):%Y%m%d-%H%M%S.%f}-{part}.xml")
+    (directory / "partial").rename(directory / f"{datetime.now(timezone.utc):%Y%m%d-%H%M%S.%f}-{name}.xml")
     report.unlink()
 
 
