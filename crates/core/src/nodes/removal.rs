@@ -102,7 +102,7 @@ pub fn check(state: &ClusterState, id: NodeId, force: bool) -> Result<(), Reject
         .filter(|_| state.format().protects_kept_volumes())
     {
         return conflict_error(format!(
-            "{name} keeps {} of {} ({}) as {volume}, which would be lost with the node. To use that data, run `temps nodes uncordon {name}` and `temps volumes adopt {volume}`. Otherwise run `temps volumes rm {volume}`, or use --force; `temps volumes list` shows all kept data",
+            "{name} keeps {} of {} ({}) as {volume}, which would be lost with the node. To use that data, run `temps nodes uncordon {name}` and `temps volumes adopt {volume}`. Otherwise run `temps volumes rm {volume}`, or use --force; `temps volumes list --all` shows all kept data",
             data.source.path, data.project, data.environment
         ));
     }

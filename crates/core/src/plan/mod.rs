@@ -179,9 +179,8 @@ fn plan_environment(state: &ClusterState, environment: &Environment, now: Millis
     }
     jobs::plan_runs(state, environment, now, plan);
     if let Some(deployment) = state.active_deployment(environment.id) {
-        match takeover::plan_takeover(state, environment, deployment, now, plan) {
-            None => advance_deployment(state, environment, deployment, now, plan),
-            Some(actions) => plan.actions.extend(actions),
+        if !takeover::plan_takeover(state, environment, deployment, now, plan) {
+            advance_deployment(state, environment, deployment, now, plan);
         }
     } else if let Some(queued) =
         state.queued_deployment(environment.id).filter(|d| takeover::may_begin(state, d))

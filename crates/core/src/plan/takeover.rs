@@ -9,44 +9,47 @@ use crate::databases::is_alive;
 use crate::model::{Cause, ClusterState, Deployment, Environment, Instance, Millis, Phase, RELEASE_PROCESS};
 use crate::rollout::order;
 
-/// Returns the actions that end the active deployment and start the queued one, which are none while the edges send
-/// their last counts. Returns `None` if the active deployment goes on.
+/// Ends the active deployment and starts the queued one, once the edges have sent their last counts. Returns `false`
+/// if the active deployment goes on.
 pub(super) fn plan_takeover(
     state: &ClusterState,
     environment: &Environment,
     deployment: &Deployment,
     now: Millis,
     plan: &mut Plan,
-) -> Option<Vec<Action>> {
-    let queued_deployment = state.queued_deployment(deployment.environment)?;
+) -> bool {
+    let Some(queued_deployment) = state.queued_deployment(deployment.environment) else { return false };
     // The active deployment's release command must exit before another deployment may start.
     let command = deployment.command_or_rehearsal().and_then(|id| state.instances.get(&id));
     if deployment.contracts_schema && deployment.phase != Phase::Reverting
         || command.is_some_and(Instance::occupies_node)
         || !may_begin(state, queued_deployment)
     {
-        return None;
+        return false;
     }
     let end = |phase| Action::End { deployment: deployment.id, phase };
-    let begin = Action::Begin { deployment: queued_deployment.id };
     match (deployment.phase, &deployment.cancelled_by) {
         (Phase::Stepping | Phase::Watching, Some(cancelled_by)) => {
             let cause = Cause::Cancelled { actor: cancelled_by.clone() };
-            let leave = target::leave_deployment(state, environment, deployment, cause);
-            Some([leave, vec![end(Phase::Cancelled), begin]].concat())
+            plan.actions.extend(target::leave_deployment(state, environment, deployment, cause));
+            plan.actions.push(end(Phase::Cancelled));
         }
         (Phase::Watching, None) if rollback::rollback_cause(state, deployment, now).is_none() => {
             let live_at = deployment.timings.live_at.unwrap_or_default();
-            let watch = Watch::of_deployment(state, deployment, now)
-                .filter(|watch| !watch.delays_end(deployment, live_at))?;
+            let watch = Watch::of_deployment(state, deployment, now);
+            let Some(watch) = watch.filter(|watch| !watch.delays_end(deployment, live_at)) else {
+                return false;
+            };
             if !receipt::collect(state, deployment, now, plan) {
-                return Some(Vec::new());
+                return true;
             }
-            Some([watch::end(state, deployment, &watch, now), vec![begin]].concat())
+            plan.actions.extend(watch::end(state, deployment, &watch, now));
         }
-        (Phase::Reverting, _) => Some(vec![end(phase_after_revert(deployment)), begin]),
-        _ => None,
+        (Phase::Reverting, _) => plan.actions.push(end(phase_after_revert(deployment))),
+        _ => return false,
     }
+    plan.actions.push(Action::Begin { deployment: queued_deployment.id });
+    true
 }
 
 /// Whether nothing but the active deployment keeps a queued one from beginning.

@@ -3,8 +3,10 @@
 use super::{Comparison, Request, Trial};
 use crate::command::Rejection;
 use crate::databases::routing::find_unlinked;
-use crate::model::{ClusterState, DeploymentId, DeploymentKind, Phase, RotatedSecrets};
-use crate::rollout::rollback_target::{goes_further_back, next_older_target_with, watches_restart};
+use crate::model::{ClusterState, DeploymentId, RotatedSecrets};
+use crate::rollout::rollback_target::{
+    goes_further_back, next_older_target_with, target_before_queued, watches_restart,
+};
 
 /// Returns the deployment before the current one. `None` leaves the decision to `apply`, which then either rolls
 /// back an unfinished deployment or reports that there is no target.
@@ -15,15 +17,7 @@ pub(super) fn default_target(
 ) -> Result<Option<DeploymentId>, Rejection> {
     let Some(env) = state.environment(project, environment) else { return Ok(None) };
     if !goes_further_back(state, env) {
-        // `apply` would return to the current release, which an unfinished rollback is leaving.
-        let is_followed = state.queued_deployment(env.id).is_some_and(|queued| !queued.is_rollback());
-        let active = state.active_deployment(env.id);
-        let active =
-            active.filter(|d| is_followed && d.cancelled_by.is_none() && d.phase != Phase::Reverting);
-        return Ok(match active.map(|d| d.kind) {
-            Some(DeploymentKind::Rollback { target }) => Some(target),
-            Some(DeploymentKind::Deploy) | None => None,
-        });
+        return Ok(target_before_queued(state, env));
     }
     let older_target = next_older_target_with(state, env, secrets.unwrap_or(RotatedSecrets::Keep));
     if older_target.is_none() && next_older_target_with(state, env, RotatedSecrets::Restore).is_some() {

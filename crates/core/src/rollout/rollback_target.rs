@@ -88,11 +88,23 @@ pub fn goes_further_back(state: &ClusterState, environment: &Environment) -> boo
     has_only_rollbacks_open(state, environment) || watches_restart(state, environment)
 }
 
+/// Returns the target of the unfinished rollback, if a deployment is queued behind it. A rollback that undoes the
+/// queued deployment must name this target, because the current release is still the one that is being left.
+#[must_use]
+pub fn target_before_queued(state: &ClusterState, environment: &Environment) -> Option<DeploymentId> {
+    state.queued_deployment(environment.id).filter(|queued| !queued.is_rollback())?;
+    let active = state.active_deployment(environment.id)?;
+    match active.kind {
+        DeploymentKind::Rollback { target } => {
+            (active.cancelled_by.is_none() && active.phase != Phase::Reverting).then_some(target)
+        }
+        DeploymentKind::Deploy => None,
+    }
+}
+
 /// Whether the newest deployment is live, and has changed nothing. Undoing it would leave the same code serving.
 pub(crate) fn watches_restart(state: &ClusterState, environment: &Environment) -> bool {
-    let newest = state.open_deployments_of(environment.id).next();
-    let watched =
-        newest.filter(|d| !d.is_rollback() && d.phase == Phase::Watching && d.cancelled_by.is_none());
+    let watched = watched_deployment(state, environment).filter(|d| !d.is_rollback());
     let releases = state.release(watched.map(|d| d.to)).zip(state.release(environment.current));
     releases.is_some_and(|(new, current)| new.is_equivalent(current) && new.artifact == current.artifact)
 }
@@ -104,6 +116,10 @@ pub(crate) fn has_only_rollbacks_open(state: &ClusterState, environment: &Enviro
 }
 
 fn watched_rollback<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a Deployment> {
+    watched_deployment(state, environment).filter(|d| d.is_rollback())
+}
+
+fn watched_deployment<'a>(state: &'a ClusterState, environment: &Environment) -> Option<&'a Deployment> {
     let newest = state.open_deployments_of(environment.id).next();
-    newest.filter(|d| d.is_rollback() && d.phase == Phase::Watching && d.cancelled_by.is_none())
+    newest.filter(|d| d.phase == Phase::Watching && d.cancelled_by.is_none())
 }

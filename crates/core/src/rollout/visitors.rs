@@ -55,10 +55,11 @@ pub(crate) fn failures(
             && (failures.total > 0 || state.verdict(release) == Verdict::Good)
     };
     let is_new = |release| release == deployment.to;
-    judge(counting(&deployment.traffic.split_at_watch().1?, is_new), Some(live_for)).or_else(|| {
-        let traffic = counting(&deployment.traffic.total(), |release| is_new(release) || had_worked(release));
-        judge(traffic, None).filter(|_| worked_before)
-    })
+    let since_live = judge(counting(&deployment.traffic.split_at_watch().1?, is_new), Some(live_for));
+    if since_live.is_some() || !worked_before {
+        return since_live;
+    }
+    judge(counting(&deployment.traffic.total(), |release| is_new(release) || had_worked(release)), None)
 }
 
 /// Returns the visitors' requests, without the failures of the releases that do not count.

@@ -89,7 +89,9 @@ pub(crate) fn prepare_adoption(
     let bytes = moved_bytes.saturating_mul(2).saturating_add(adopted.bytes().saturating_mul(copies));
     let (id, target) = (adopted.id(), adopted.node());
     let Some(node) = state.nodes.get(&target) else {
-        return Err(format!("{id} was lost with its node; `temps volumes list` shows the other volumes"));
+        return Err(format!(
+            "{id} was lost with its node; `temps volumes list --all` shows the other volumes"
+        ));
     };
     if let Some(reason) = unsuitability(state, set, node, bytes) {
         return Err(format!(

@@ -110,11 +110,15 @@ impl World {
         let Ok(Resource::Deployment(id)) = self.deploy(spec, behaviour).result() else {
             panic!("no deployment")
         };
-        while self.state.deployments[&id].phase < Phase::Watching {
-            self.tick();
-        }
+        self.run_until_phase(id, Phase::Watching);
         assert_eq!(self.state.deployments[&id].phase, Phase::Watching);
         id
+    }
+
+    fn run_until_phase(&mut self, id: DeploymentId, phase: Phase) {
+        while self.state.deployments[&id].phase < phase {
+            self.tick();
+        }
     }
 
     fn assert_protected_code_of(&self, deployment: u64) {
@@ -309,9 +313,7 @@ fn rollback_after_a_restart_that_changed_nothing_leaves_the_restarted_code() {
         let mut world = World::after(specs.to_vec());
         world.watch(with(|_| {}), Behaviour::Good);
         let id = world.submit(Intent::Restart { no_rollback: false }, &[]);
-        while world.state.deployments[&id].phase < Phase::Watching {
-            world.tick();
-        }
+        world.run_until_phase(id, Phase::Watching);
         world
     };
     let mut world = restart_after(&[with(|_| {})]);
@@ -326,9 +328,7 @@ fn rollback_after_a_restart_that_changed_nothing_leaves_the_restarted_code() {
 fn rollback_of_a_deployment_that_waits_for_a_rollback_does_not_return_to_the_abandoned_release() {
     let mut world = World::after([with(|_| {}), with(|_| {})]);
     let id = world.submit(rollback(None), &[]);
-    while world.state.deployments[&id].phase < Phase::Stepping {
-        world.tick();
-    }
+    world.run_until_phase(id, Phase::Stepping);
     world.deploy(with(|_| {}), Behaviour::Good).result().unwrap();
     world.submit(rollback(None), &[]);
     world.settle(TIMEOUT);
@@ -447,9 +447,7 @@ fn rollback_by_somebody_who_cannot_switch_the_log_format_names_what_it_would_rem
 fn rollback_of_a_deployment_that_hangs_is_not_refused_for_what_it_would_add() {
     let mut world = World::after([with(|_| {})]);
     world.deploy(with(protect), Behaviour::NeverHealthy);
-    while world.state.deployments[&DeploymentId(2)].phase < Phase::Stepping {
-        world.tick();
-    }
+    world.run_until_phase(DeploymentId(2), Phase::Stepping);
     assert_eq!(world.compare(rollback(None)).unwrap().refusal(), None);
 }
 

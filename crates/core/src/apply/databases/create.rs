@@ -398,7 +398,7 @@ fn check_removed_origin(
         |volume: &Volume| !volume.is_missing && available_nodes(state).any(|node| node.id == volume.node);
     if view.database.settings.destination.is_none() && !removed.volume(state).is_some_and(is_readable) {
         return Err(conflict(format!(
-            "the volume with the backups of {reference} is missing, or its node is not in service; see `temps volumes list` and `temps nodes list`"
+            "the volume with the backups of {reference} is missing, or its node is not in service; see `temps volumes list --all` and `temps nodes list`"
         )));
     }
     if let Some(name) = &view.database.settings.destination

@@ -41,13 +41,15 @@ impl ApplyContext<'_> {
         let id = adopted.id();
         if adopted.is_missing() {
             let node = self.state.node_name(adopted.node());
-            return Err(format!("{id} is missing on {node}; `temps volumes list` shows the other volumes"));
+            return Err(format!(
+                "{id} is missing on {node}; `temps volumes list --all` shows the other volumes"
+            ));
         }
         if let Adoptable::Volume(set, volume) = adopted
             && volumes::is_in_use(self.state, set, volume)
         {
             return Err(format!(
-                "{} ({}) uses {id}; choose a replaced or unused volume from `temps volumes list`",
+                "{} ({}) uses {id}; choose a replaced or unused volume from `temps volumes list --all`",
                 set.project, set.environment
             ));
         }

@@ -8,7 +8,7 @@ use temps_core::model::{
     ClusterState, DeploymentId, Environment, Instance, Millis, NodeId, Phase, Redacted, ReleaseId,
     SecretForm, Spec,
 };
-use temps_core::rollout::rollback_target::{goes_further_back, next_older_target};
+use temps_core::rollout::rollback_target::{goes_further_back, next_older_target, target_before_queued};
 use temps_core::waits::Wait;
 
 use super::harmlessness::Harmlessness;
@@ -143,7 +143,7 @@ impl Day {
         let to = if goes_further_back(self.state(), environment) {
             Some(next_older_target(self.state(), environment)?)
         } else {
-            None
+            target_before_queued(self.state(), environment)
         };
         let (project, environment) = names();
         accepted(self.send(Command::Rollback { project, environment, to, secrets: None, basis: None }))
