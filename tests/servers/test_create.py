@@ -128,7 +128,7 @@ class Create(unittest.TestCase):
             self.assertRegex(output, f"warning +ports +root@a: this computer cannot reach port 80 and port 443 of {a.public_ip}")
             self.assertNotRegex(output, "ok +ports")
 
-            deploy = "temps deploy shop hello -y --until-live 2>&1"
+            deploy = "temps deploy -p shop ./hello -y --until-live 2>&1"
             self.assertIn("shop.apps.example.com has no HTTPS yet", world.run(deploy).stdout)
             wait_until("the order fails", lambda: "has no certificate" in world.run("temps status --check 2>&1", check=False).stdout, 180)
             self.assertEqual(world.run("temps status --check", check=False).returncode, 9)

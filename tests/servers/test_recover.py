@@ -25,12 +25,14 @@ class Recover(unittest.TestCase):
             files = a.run(FILES).stdout
             recipient = json.loads(world.run("temps cluster status --json").stdout)["recovery_key"]["recipient"]
             world.run("ssh root@a tar -C /srv -c share | ssh root@b tar -C /srv -x")
-            (own_package,) = packages_in_bucket(world)
+            # The bucket also keeps the package from before the upgrade.
+            own_packages, version = packages_in_bucket(world), world.run("temps --version").stdout.split()[1]
+            (own_package,) = [key for key in own_packages if f"/temps_{version}_" in key]
 
             a.run(ERASE)
             foreign_backup = self.run_foreign_cluster(world, bucket, recipient)
             a.run("ip link set eth0 down && ip link set eth1 down && systemctl --no-block stop 'temps*'")
-            (foreign_package,) = set(packages_in_bucket(world)) - {own_package}
+            (foreign_package,) = set(packages_in_bucket(world)) - set(own_packages)
             foreign_name = foreign_package.rsplit("/", 1)[1]
             s3(world, f"/{own_package.rsplit('/', 1)[0]}/{foreign_name}", f"-X PUT -H 'x-amz-copy-source: /{BUCKET}/{foreign_package}'")
 

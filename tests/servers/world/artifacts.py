@@ -8,7 +8,7 @@ import re
 import shutil
 from pathlib import Path
 
-from .host import CHECKOUT, PROGRAMS, TOOLS, WORK, conda_program, run
+from .host import CHECKOUT, PROGRAMS, TARGET, TOOLS, WORK, conda_program, run
 
 
 @functools.cache
@@ -32,8 +32,8 @@ def released_packages(version: str) -> Path:
     if run(["git", "-C", CHECKOUT, "cat-file", "-e", commit], check=False).returncode != 0:
         raise RuntimeError(f"the packaging files of {version} cannot be fetched from a checkout without history")
     archive, source = WORK / f"{version}.tar", WORK / f"{version}-source"
-    files = ["scripts", "packaging", "Cargo.toml", "LICENSE"]
-    run(["git", "-C", CHECKOUT, "archive", "--output", archive, commit, *files])
+    # Take the whole commit, because the packages have the manual, whose pages come from all over it.
+    run(["git", "-C", CHECKOUT, "archive", "--output", archive, commit])
     run(["tar", "-xf", archive, f"--one-top-level={source}"])
     return _pack(version.replace(".", "-"), source, released_program(version))
 
@@ -71,7 +71,8 @@ def _pack(name: str, source: Path, program: Path) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not entry.exists():
             shutil.rmtree(cache, ignore_errors=True)
-            run([script, "--program", program, "--output", cache / "new"])
+            # A released version's script shares this checkout's tools.
+            run(["env", f"CARGO_TARGET_DIR={TARGET}", script, "--program", program, "--output", cache / "new"])
             (cache / "new").rename(entry)
         # Return a copy, because another run may replace the cache entry.
         return Path(shutil.copytree(entry, WORK / cache.name))
