@@ -150,7 +150,7 @@ fn unsaved_data_of_0_15_of_commands_and_of_removed_projects_is_kept() -> Result 
     let binary = paths::temps_binary()?;
     cluster.restart_with_binary(0, &binary, Signal::SIGTERM)?;
     cluster.use_binary(&binary);
-    run(&cluster, &format!("restart -p {PROJECT} -y"))?;
+    run(&cluster, &format!("restart -p {PROJECT} -y --accept discard:/srv/state"))?;
     cluster.raise_log_format()?;
     let id = json_str(&await_kept(&cluster, 1)?[0], "id");
     await_status(&cluster, &format!("temps volumes adopt {id}"))?;

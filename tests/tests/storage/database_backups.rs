@@ -113,6 +113,9 @@ fn postgres_restores_a_dropped_table_after_the_loss_of_the_cluster() -> Result {
 fn postgres_restores_imports_and_keeps_previews_and_strangers_out() -> Result {
     let cluster = databases::start_cluster(1)?;
     databases::create_with_shop(&cluster, "--extension vector")?;
+    // The rollback at the end needs an earlier release that has the database's URL.
+    cluster.cli().text(&["env", "set", "-p", "shop", "COLOUR=blue"])?;
+    databases::cli(&cluster).text(&["restart", "-p", "shop"])?;
     import_and_export(&cluster)?;
     check_clone_progress(&cluster)?;
     let volumes = cluster.cli().text(&["volumes", "list", "-p", DATABASE])?;

@@ -40,6 +40,7 @@ fn migrations_of_each_tool_fail_no_request_timed() -> Result {
     let cluster = databases::start_cluster(3)?;
     databases::load_tools_image(&cluster)?;
     run(&cluster, &format!("create {DATABASE}"))?;
+    cluster.create_project("shop")?;
     run(&cluster, &format!("link {DATABASE} --for shop --pool"))?;
     let tools = std::env::var("TEMPS_MIGRATION_TOOLS").unwrap_or_else(|_| TOOLS.to_owned());
     for tool in tools.split_whitespace() {
