@@ -3,7 +3,7 @@
 use super::{Comparison, Request, Trial};
 use crate::command::Rejection;
 use crate::databases::routing::find_unlinked;
-use crate::model::{ClusterState, DeploymentId, RotatedSecrets};
+use crate::model::{ClusterState, DeploymentId, RotatedSecrets, Verdict};
 use crate::rollout::rollback_target::{
     goes_further_back, next_older_target_with, target_before_queued, watches_restart,
 };
@@ -61,8 +61,20 @@ pub(super) fn check(
             comparison.kept.join(", ")
         )));
     }
-    // A health check may not notice that the release cannot reach its database.
     let env = state.environment(project, environment);
+    // A deployment has got in the way of an earlier rollback. Undoing only that deployment would undo both.
+    let release = trial.release.id;
+    if to.is_none()
+        && env.is_some_and(|env| env.current == Some(release))
+        && state.verdict(release) == Verdict::Rejected
+    {
+        return Err(invalid(format!(
+            "nothing was rolled back: {project} {environment} would return to {release}, which an earlier rollback was meant to leave. \
+             Choose a deployment from `temps deployments list -p {project} -e {environment}`, and name it with `--to`. \
+             To get earlier secrets back, add `--restore-secrets`"
+        )));
+    }
+    // A health check may not notice that the release cannot reach its database.
     match env.and_then(|env| find_unlinked(state, env, &trial.release.variables)) {
         Some(database) => Err(invalid(format!(
             "the release to roll back to has the URL of the database {0}, which is no longer linked. Deploy its source again, \

@@ -336,6 +336,19 @@ fn rollback_of_a_deployment_that_waits_for_a_rollback_does_not_return_to_the_aba
 }
 
 #[test]
+fn rollback_does_not_return_to_the_release_that_a_superseded_rollback_was_leaving() {
+    let mut world = World::after([with(|_| {}), with(|_| {})]);
+    let id = world.submit(rollback(None), &[]);
+    world.deploy(with(|_| {}), Behaviour::Good).result().unwrap();
+    assert_eq!(world.state.deployments[&id].phase, Phase::Superseded);
+    let rejection = world.compare(rollback(None)).unwrap_err().to_string();
+    assert!(rejection.contains("an earlier rollback was meant to leave"), "{rejection}");
+    world.submit(rollback(Some(1)), &[]);
+    world.settle(TIMEOUT);
+    assert_eq!(world.current().id, world.state.deployments[&DeploymentId(1)].to);
+}
+
+#[test]
 fn rollback_mounts_the_live_volume_where_the_old_code_expects_it() {
     let volumes = |rows: &[(&str, &str)]| {
         with(|s| s.volumes = rows.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect())
