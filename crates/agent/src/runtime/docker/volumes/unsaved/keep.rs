@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
 use bollard::query_parameters::RemoveContainerOptionsBuilder;
-use futures_util::TryFutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use temps_core::container_data::layer::{Finding, JOURNAL_SUFFIXES, split};
 use temps_core::container_data::{budget, is_disposable};
 use temps_core::model::{InstanceId, KeptData, ReleaseId, UnsavedData, UnsavedKind, is_one_off_process};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{anonymous_volumes, archive, disposable_paths, place};
 use crate::runtime::docker::DockerRuntime;
@@ -26,6 +26,8 @@ use crate::runtime::docker::volumes::volume_user;
 /// Time limit for copying one path from a container into a volume. It can be long, because rollouts do not
 /// wait for the copy.
 const COPY_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// Lets a brief error of the engine pass before a failed scan is repeated.
+const SCAN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Time limit for checking whether a container's writable layer or anonymous volumes are empty. It is short,
 /// because a rollout waits for this check.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -93,9 +95,9 @@ impl DockerRuntime {
     /// Copies the data in a container's writable layer into volumes. Fails only if the engine is unavailable.
     /// Other errors are not returned, because they would recur on each retry and block the rollout.
     async fn keep_layer_data(&self, container: &Container, instance: InstanceId) -> Result<(), EngineError> {
-        // Try twice, because the last scan of the running container may be an hour old.
+        // Try twice, because the last scan of the running container may be up to a day old.
         let scan = || self.scan_changes(container);
-        let findings = match scan().or_else(|_| scan()).await {
+        let findings = match scan().or_else(|_| sleep(SCAN_RETRY_DELAY).then(|()| scan())).await {
             Ok(findings) => findings,
             Err(error) => {
                 tracing::warn!(container = container.id, %error, "failed to scan a container for data");
