@@ -142,6 +142,10 @@ impl Hook {
             ));
             return Ok(DeployOutcome::Skipped { reason });
         }
+        if target.preview.is_some() {
+            let (commit, name) = (commit.short_hash(), &target.environment);
+            self.deployer.note(&format!("Deploying {commit} to the preview {name}"));
+        }
         let tree = self.fetch_complete_tree(&rules).await?.unwrap_or(tree);
         let ticket = self.ticket.take().map_or_else(|| queue::join(&self.request.queue_dir), Ok)?;
         ticket.wait()?;

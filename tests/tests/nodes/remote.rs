@@ -293,6 +293,7 @@ fn git_remote_names_previews_and_filters_paths() -> Result {
         )?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         check!(stderr.matches("[new branch]").count() == 6 && stderr.contains("the limit is 6"), "{stderr}");
+        check!(stderr.contains("to the preview fix-login"), "{stderr}");
         let names = previews(cluster, "many-names")?;
         check_eq!(names.len(), 6, "{names:?}");
         run(
