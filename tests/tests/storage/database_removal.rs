@@ -85,10 +85,11 @@ fn removed_database_is_restored_from_the_place_that_its_backups_have_left() -> R
     query(&cluster, DATABASE, CREATE_ORDERS)?;
     run(&cluster, &format!("backup {DATABASE}"))?;
     faults::freeze(garage.pid())?;
-    run(&cluster, &format!("update {DATABASE} --backups-to offsite"))?;
+    // Without --detach, the command waits for the first backup in the new place.
+    run(&cluster, &format!("update {DATABASE} --backups-to offsite --detach"))?;
     // A problem from before the removal shortens its wait for the last writes.
     databases::await_database(&cluster.cli(), "the bucket to fail", |database| {
-        !json_list(database, "problems").is_empty()
+        database["detail"] == "making the first backup" && !json_list(database, "problems").is_empty()
     })?;
     let id = remove(&cluster, DATABASE)?;
     faults::thaw(garage.pid())?;
