@@ -1,5 +1,5 @@
-//! Benchmarks the import of a dump into a managed database with three copies, against `pg_restore --jobs` on plain
-//! PostgreSQL.
+//! Benchmarks the import of a dump into a managed database with three copies, and its refresh from another database,
+//! against `pg_dump` and `pg_restore --jobs` on plain PostgreSQL.
 
 use std::process::Command;
 use std::time::Instant;
@@ -25,16 +25,8 @@ const SETTINGS_QUERY: &str = "select format('%s = %L', name, setting) from pg_se
     ('shared_buffers', 'maintenance_work_mem', 'work_mem', 'max_wal_size', 'wal_compression')";
 
 pub(crate) fn run(console: Console, megabytes: usize) -> Result<Verdict> {
-    let cluster = databases::start_cluster(3)?;
-    databases::run(&cluster, &format!("create {DATABASE}"))?;
-    let rows = megabytes * 1_000_000 / ROW_BYTES / TABLES;
-    let size = make_dump(&cluster, rows)?;
-    let dump_megabytes = cluster.cli().home.join("shop.dump").metadata()?.len() / 1_000_000;
-    console.print(&format!("{} rows, {size} MB with indexes, {dump_megabytes} MB as a dump", rows * TABLES));
-    databases::await_database(&cluster.cli(), "the first restore test", |database| {
-        !database["backups"]["tested_at"].is_null()
-    })?;
-
+    let (cluster, rows) = (databases::start_cluster(3)?, rows_for(megabytes));
+    prepare(console, &cluster, rows)?;
     let (restore, analyze) = restore_on_plain_servers(&cluster)?;
     console.print(&format!("pg_restore {JOBS}: {restore:.1} s, and {analyze:.1} s for ANALYZE"));
     let cli = Cli { timeout: 24 * TIMEOUT, ..cluster.cli() };
@@ -47,10 +39,7 @@ pub(crate) fn run(console: Console, megabytes: usize) -> Result<Verdict> {
     ));
     let edge_time = usage::cpu_time(&edges)?.saturating_sub(edge_time).as_secs_f64();
     console.print(&format!("the edges took {edge_time:.1} s of CPU time to relay the WAL"));
-    for table in 0..TABLES {
-        let count = databases::query(&cluster, DATABASE, &format!("select count(*) from orders{table}"))?;
-        check_eq!(count, rows.to_string(), "the imported rows");
-    }
+    check_rows(&cluster, DATABASE, rows)?;
     cluster.close()?;
     let json = serde_json::json!({
         "megabytes": megabytes, "pg_restore_s": restore, "analyze_s": analyze, "import_s": import, "ratio": ratio,
@@ -61,8 +50,59 @@ pub(crate) fn run(console: Console, megabytes: usize) -> Result<Verdict> {
     Ok(Verdict { json, failures: failure.into_iter().collect() })
 }
 
-/// Returns the size of the dumped database in megabytes. The rows compress well, which keeps the archived WAL small.
-fn make_dump(cluster: &Cluster, rows: usize) -> Result<String> {
+/// Times `temps databases refresh` of a database with one copy, beside a dump and a restore by hand.
+pub(crate) fn run_refresh(console: Console, megabytes: usize) -> Result<Verdict> {
+    const TARGET: &str = "staging-db";
+    let (cluster, rows) = (databases::start_cluster(3)?, rows_for(megabytes));
+    let dump = prepare(console, &cluster, rows)?;
+    let cli = Cli { timeout: 24 * TIMEOUT, ..cluster.cli() };
+    cli.text(&["databases", "import", DATABASE, "shop.dump", JOBS])?;
+    cli.text(&["databases", "backup", DATABASE])?;
+    cli.text(&["databases", "create", TARGET, "--copies", "1"])?;
+    let server = PlainServer::start(&cluster, 0, &databases::query(&cluster, DATABASE, SETTINGS_QUERY)?)?;
+    let restore =
+        format!("pg_restore {JOBS} --dbname=postgres /files/shop.dump; vacuumdb {JOBS} --analyze-only");
+    let by_hand = dump + measure(|| server.shell(&restore))?;
+    drop(server);
+    let refresh = measure(|| cli.text(&["databases", "refresh", TARGET, "--from", DATABASE, "-y"]))?;
+    let ratio = refresh / by_hand;
+    console.print(&format!(
+        "temps databases refresh: {refresh:.1} s, {ratio:.2} times pg_dump, pg_restore and ANALYZE ({by_hand:.1} s)"
+    ));
+    check_rows(&cluster, TARGET, rows)?;
+    cluster.close()?;
+    let json = serde_json::json!({ "megabytes": megabytes, "by_hand_s": by_hand, "refresh_s": refresh, "ratio": ratio });
+    Ok(Verdict { json, failures: Vec::new() })
+}
+
+/// Returns the number of rows in each table.
+fn rows_for(megabytes: usize) -> usize {
+    megabytes * 1_000_000 / ROW_BYTES / TABLES
+}
+
+/// Creates an empty database and `shop.dump`. Returns how many seconds `pg_dump` took.
+fn prepare(console: Console, cluster: &Cluster, rows: usize) -> Result<f64> {
+    databases::run(cluster, &format!("create {DATABASE}"))?;
+    let (size, seconds) = make_dump(cluster, rows)?;
+    let dump_megabytes = cluster.cli().home.join("shop.dump").metadata()?.len() / 1_000_000;
+    console.print(&format!("{} rows, {size} MB with indexes, {dump_megabytes} MB as a dump", rows * TABLES));
+    databases::await_database(&cluster.cli(), "the first restore test", |database| {
+        !database["backups"]["tested_at"].is_null()
+    })?;
+    Ok(seconds)
+}
+
+fn check_rows(cluster: &Cluster, database: &str, rows: usize) -> Result {
+    for table in 0..TABLES {
+        let count = databases::query(cluster, database, &format!("select count(*) from orders{table}"))?;
+        check_eq!(count, rows.to_string(), "the imported rows");
+    }
+    Ok(())
+}
+
+/// Returns the size of the dumped database in megabytes, and the seconds that the dump took. The rows compress well,
+/// which keeps the archived WAL small.
+fn make_dump(cluster: &Cluster, rows: usize) -> Result<(String, f64)> {
     let server = PlainServer::start(cluster, 0, "wal_level = minimal\nmax_wal_senders = 0\nfsync = off")?;
     server.query(
         "create table customers (id int primary key); insert into customers select generate_series(0, 9999)",
@@ -77,8 +117,8 @@ fn make_dump(cluster: &Cluster, rows: usize) -> Result<String> {
             alter table orders{table} add foreign key (customer) references customers"
         )).map(drop)
     })?;
-    server.shell("pg_dump --format=custom --compress=1 --file=/files/shop.dump")?;
-    server.query("select pg_database_size('postgres') / 1000000")
+    let seconds = measure(|| server.shell("pg_dump --format=custom --compress=1 --file=/files/shop.dump"))?;
+    Ok((server.query("select pg_database_size('postgres') / 1000000")?, seconds))
 }
 
 /// Uses a synchronous and an asynchronous standby, like a managed database, but archives no WAL.

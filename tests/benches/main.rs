@@ -29,7 +29,7 @@ use temps_tests::error::{Result, TestError};
 
 const USAGE: &str = "usage: scripts/bench judge [--deployments N] [--json], back [--deployments N] [--json], databases [--json], \
      edge [--rounds N] [--seconds S] [--workload small|large|close|tls|http2|browser] [--headers all] [--count] [--json], \
-     everyday [SIZE] [--json], import [MEGABYTES] [--json], restore [SEGMENTS] [--json], \
+     everyday [SIZE] [--json], import [MEGABYTES] [--json], refresh [MEGABYTES] [--json], restore [SEGMENTS] [--json], \
      live [--app next|django|go] [--dockerfile generated|hand-written] [--only time|memory] [--rounds N] [--logs DIR] [--json], \
      nodes NODES [ENVIRONMENTS] [--json], overload [--json], raft [--rounds N] [--kills N] [--seconds S] [--json], rollout [--docker] [--rounds N] [--json], scale [--json], valkey [--json], or volumes [MEGABYTES] [--json]";
 
@@ -46,6 +46,8 @@ fn main() -> ExitCode {
             ["everyday", size] => everyday::run(console, &[parse_number(size)?]),
             ["import"] => import::run(console, import::FULL_MEGABYTES),
             ["import", megabytes] => import::run(console, parse_number(megabytes)?),
+            ["refresh"] => import::run_refresh(console, 500),
+            ["refresh", megabytes] => import::run_refresh(console, parse_number(megabytes)?),
             ["restore"] => restore::run(console, restore::SEGMENTS_PER_DAY),
             ["restore", segments] => restore::run(console, parse_number(segments)?),
             ["overload"] => overload::run(console),

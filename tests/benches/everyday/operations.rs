@@ -3,13 +3,14 @@
 use std::fs::File;
 use std::io::Write;
 use std::net::TcpListener;
+use std::path::Path;
 
 use http::Method;
 use temps_core::model::Health;
 use temps_tests::clients::cli::Cli;
 use temps_tests::error::Result;
 
-use super::site::Site;
+use super::site::{SERVICES, Site, add_word};
 use super::{Table, time, time_prepared};
 
 const ENVIRONMENT: &str = "/api/v1/projects/shop/environments/production";
@@ -34,7 +35,8 @@ pub(super) fn time_all(site: &Site, table: &mut Table) -> Result {
     time_commands(site, table, &floors)?;
     time_requests(site, table, &floors)?;
     time_pages(site, table)?;
-    time_rollouts(site, table, &floors)
+    time_rollouts(site, table, &floors)?;
+    time_services(site, table, &floors)
 }
 
 impl Floors {
@@ -155,5 +157,22 @@ fn time_rollouts(site: &Site, table: &mut Table, floors: &Floors) -> Result {
     let seconds = time_prepared(settle, |round| site.temps(&format!("scale web={}", 4 + round)))?;
     // The command does not wait for the new instance.
     table.add("temps scale", seconds, floors.command + floors.write);
+    Ok(())
+}
+
+fn time_services(site: &Site, table: &mut Table, floors: &Floors) -> Result {
+    let directories = site.add_services(table.size)?;
+    let line = format!("deploy -y --until-live {}", directories.join(" "));
+    for count in [0, 1, SERVICES.len()] {
+        let change = || {
+            SERVICES.iter().try_for_each(|name| site.settle_project(name).map(drop))?;
+            directories.iter().take(count).try_for_each(|directory| add_word(Path::new(directory)))
+        };
+        table.add(
+            &format!("temps deploy -y --until-live of three services, {count} changed"),
+            time_prepared(change, |_| site.temps(&line))?,
+            floors.command + floors.packing + count as f64 * floors.new_checks,
+        );
+    }
     Ok(())
 }

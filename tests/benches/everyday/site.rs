@@ -1,6 +1,7 @@
 //! A cluster that has been in use, with an application in a Git repository.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use http::Method;
@@ -24,6 +25,8 @@ const DOMAINS: usize = 30;
 const FILES: usize = 2_000;
 const LOG_MEGABYTES: usize = 20;
 const REQUESTS: usize = 1_000;
+
+pub(super) const SERVICES: [&str; 3] = ["pricing", "api", "web"];
 
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -70,16 +73,7 @@ impl Site {
     }
 
     fn add_shop(&self, size: usize) -> Result {
-        let vocabulary: Vec<_> = (0..3_000).map(|_| random_word()).collect();
-        let mut rng = rand::rng();
-        for n in 0..size * FILES {
-            let directory = self.repository.directory.join(format!("src/module{}/part{}", n % 40, n / 500));
-            fs::create_dir_all(&directory)?;
-            let length = rng.random_range(50..700);
-            let words: Vec<_> =
-                (0..length).map(|_| &*vocabulary[rng.random_range(0..vocabulary.len())]).collect();
-            fs::write(directory.join(format!("file{n}.js")), words.join(" "))?;
-        }
+        write_files(&self.repository.directory, size * FILES)?;
         self.repository.commit(&App::named("shop", "v1")?.without_key("health"), "Open the shop")?;
         self.temps("projects create shop")?;
         self.temps("projects create shop -e staging")?;
@@ -88,6 +82,16 @@ impl Site {
         self.temps(&format!("env set {}", variables.join(" ")))?;
         self.repository.git(&["push", "temps", "main"])?;
         (0..size * DOMAINS).try_for_each(|n| self.temps(&format!("domains add shop{n}.localhost")).map(drop))
+    }
+
+    /// Deploys the [`SERVICES`], which together have as many files as the shop, and returns their directories.
+    pub(super) fn add_services(&self, size: usize) -> Result<Vec<String>> {
+        let add = |name: &&str| {
+            let directory = self.cluster.write_app(&App::named(name, "v1")?.without_key("health"))?;
+            write_files(Path::new(&directory), size * FILES / SERVICES.len())?;
+            self.temps(&format!("deploy -y {directory} -p {name}")).map(|()| directory)
+        };
+        SERVICES.iter().map(add).collect()
     }
 
     fn visit_shop(&self, size: usize) -> Result {
@@ -136,7 +140,11 @@ impl Site {
 
     /// Waits for the end of the shop's latest deployment in production, and returns its number.
     pub(super) fn settle(&self) -> Result<u64> {
-        let list = self.cli.json(&["deployments", "list", "-p", "shop", "-e", "production"])?;
+        self.settle_project("shop")
+    }
+
+    pub(super) fn settle_project(&self, project: &str) -> Result<u64> {
+        let list = self.cli.json(&["deployments", "list", "-p", project, "-e", "production"])?;
         let number = deployment_number(&list["deployments"][0])?;
         self.cluster.await_finished(number, TIMEOUT).map(|_| number)
     }
@@ -144,10 +152,29 @@ impl Site {
     /// Commits a change of one word.
     pub(super) fn change_word(&self) -> Result {
         self.settle()?;
-        let file = self.repository.directory.join("src/module0/part0/file0.js");
-        fs::write(&file, format!("{} {}", random_word(), fs::read_to_string(&file)?))?;
+        add_word(&self.repository.directory)?;
         self.repository.git(&["commit", "-q", "-a", "-m", "Change a word"]).map(drop)
     }
+}
+
+fn write_files(root: &Path, count: usize) -> Result {
+    let vocabulary: Vec<_> = (0..3_000).map(|_| random_word()).collect();
+    let mut rng = rand::rng();
+    for n in 0..count {
+        let directory = root.join(format!("src/module{}/part{}", n % 40, n / 500));
+        fs::create_dir_all(&directory)?;
+        let length = rng.random_range(50..700);
+        let words: Vec<_> =
+            (0..length).map(|_| &*vocabulary[rng.random_range(0..vocabulary.len())]).collect();
+        fs::write(directory.join(format!("file{n}.js")), words.join(" "))?;
+    }
+    Ok(())
+}
+
+/// Changes one of the files of [`write_files`].
+pub(super) fn add_word(root: &Path) -> Result {
+    let file = root.join("src/module0/part0/file0.js");
+    Ok(fs::write(&file, format!("{} {}", random_word(), fs::read_to_string(&file)?))?)
 }
 
 fn random_word() -> String {

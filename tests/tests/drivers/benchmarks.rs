@@ -72,6 +72,12 @@ fn raft() -> Result {
 
 #[test]
 #[ignore = "needs Docker"]
+fn refresh() -> Result {
+    bench("refresh 20")
+}
+
+#[test]
+#[ignore = "needs Docker"]
 fn restore() -> Result {
     bench("restore 10")
 }
