@@ -8,6 +8,7 @@ pub(crate) mod certificates;
 mod clock;
 pub(crate) mod connection_limit;
 pub(crate) mod half_close;
+mod linger;
 pub(crate) mod listeners;
 mod proxy_protocol;
 pub(crate) mod socket;
@@ -151,6 +152,7 @@ impl Connection {
 
     /// Closes the connection to free capacity, unless a request has started to arrive.
     pub(crate) fn evict(&self) {
+        self.flush_state.skip_linger();
         self.request_close(CLOSE_GRACEFULLY);
     }
 
@@ -217,6 +219,8 @@ impl Connection {
                     }
                 }
             },
+            // The head of a pipelined request is not parsed until the previous response has been written.
+            PHASE_READING_HEAD if self.flush_state.is_blocked() => self.set_phase(PHASE_READING_HEAD),
             PHASE_READING_HEAD if age >= head_timeout => self.request_close(CLOSE_NOW),
             // Open streams run to completion; new streams are refused.
             PHASE_BUSY if shutdown_tick.is_some() && self.is_http2.load(Ordering::Relaxed) => {

@@ -14,8 +14,8 @@ use crate::process::buffers;
 
 /// A bidirectional byte stream.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {
-    /// Tries to write the final bytes before a shutdown, so that they share a packet with the FIN. Not all
-    /// streams support this.
+    /// Tries to write the final bytes before a shutdown that the other end has asked for, so that they share a
+    /// packet with the FIN. Not all streams support this.
     fn try_write_last(&self, bytes: &[u8]) -> io::Result<usize>;
 }
 

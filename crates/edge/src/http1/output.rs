@@ -35,8 +35,10 @@ pub(super) struct MessageWriter {
     /// A large chunk to write after `buffer`, and the framing bytes that follow it.
     large_chunk: Bytes,
     suffix: &'static [u8],
+    /// Whether the last write is unfinished. TLS may hold its end, although nothing is left here.
+    is_blocked: bool,
     is_complete: bool,
-    /// Whether the connection closes after this message.
+    /// Whether the other end has asked to close the connection after this message.
     close_after: bool,
 }
 
@@ -52,6 +54,7 @@ impl MessageWriter {
             written_bytes: 0,
             large_chunk: Bytes::new(),
             suffix: b"",
+            is_blocked: false,
             is_complete,
             close_after: false,
         }
@@ -73,12 +76,13 @@ impl MessageWriter {
         conn: &BufferedConn<S>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.buffer.is_empty() && self.large_chunk.is_empty() {
+        if self.buffer.is_empty() && self.large_chunk.is_empty() && !self.is_blocked {
             return Poll::Ready(Ok(()));
         }
         let mut unwritten_bytes = &self.buffer[self.written_bytes..];
         let result = conn.poll_write(cx, &mut unwritten_bytes, &mut self.large_chunk, &mut self.suffix);
         self.written_bytes = self.buffer.len() - unwritten_bytes.len();
+        self.is_blocked = result.is_pending();
         ready!(result)?;
         self.buffer.clear();
         self.written_bytes = 0;
@@ -98,7 +102,8 @@ impl MessageWriter {
                 self.written_bytes += conn.try_write_last(&self.buffer[self.written_bytes..]);
                 self.close_after = false;
             }
-            if self.is_complete || !self.large_chunk.is_empty() || self.buffer.len() > FLUSH_THRESHOLD_BYTES {
+            let has_large_chunk = !self.large_chunk.is_empty() || !self.suffix.is_empty();
+            if self.is_complete || has_large_chunk || self.buffer.len() > FLUSH_THRESHOLD_BYTES {
                 ready!(self.poll_write(conn, cx)).map_err(|_| WriteError::Connection)?;
                 if self.is_complete {
                     return Poll::Ready(Ok(()));
@@ -176,5 +181,59 @@ impl MessageWriter {
 impl Drop for MessageWriter {
     fn drop(&mut self) {
         buffers::recycle(std::mem::take(&mut self.buffer));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::io;
+
+    use bytes::Bytes;
+    use futures_util::stream;
+    use http_body::Frame;
+    use http_body_util::StreamBody;
+    use tokio::io::{AsyncReadExt, BufWriter, DuplexStream, duplex};
+
+    use super::{BufferedConn, Framing, MAX_COPY_BYTES, MessageWriter, Stream};
+
+    const CHUNK_BYTES: usize = MAX_COPY_BYTES + 1;
+
+    impl Stream for BufWriter<DuplexStream> {
+        fn try_write_last(&self, _: &[u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    /// Returns what arrives of a body of two chunks. The `BufWriter` holds bytes back until a flush, as TLS does.
+    async fn transmit(framing: Framing, socket_bytes: usize, held_bytes: usize) -> String {
+        let (near, mut far) = duplex(socket_bytes);
+        let write = async move {
+            let conn = BufferedConn::new(BufWriter::with_capacity(held_bytes, near), Bytes::new());
+            let chunks = ["a", "b"].map(|letter| Ok(Frame::data(Bytes::from(letter.repeat(CHUNK_BYTES)))));
+            let mut body = StreamBody::new(stream::iter(chunks));
+            let mut writer = MessageWriter::new(|_| framing);
+            poll_fn(|cx| writer.poll(&mut body, &conn, cx)).await.unwrap();
+        };
+        let mut received = String::new();
+        tokio::join!(write, far.read_to_string(&mut received)).1.unwrap();
+        received
+    }
+
+    #[tokio::test]
+    async fn message_is_whole_wherever_the_socket_fills() {
+        let [a, b] = ["a", "b"].map(|letter| letter.repeat(CHUNK_BYTES));
+        let chunked = format!("{CHUNK_BYTES:x}\r\n{a}\r\n{CHUNK_BYTES:x}\r\n{b}\r\n0\r\n\r\n");
+        for held_bytes in [0, 64 * 1024] {
+            for socket_bytes in CHUNK_BYTES - 16..CHUNK_BYTES + 16 {
+                let case = format!("a socket of {socket_bytes} bytes behind a buffer of {held_bytes}");
+                let sized = transmit(Framing::Exact(2 * CHUNK_BYTES as u64), socket_bytes, held_bytes).await;
+                assert!(sized == format!("{a}{b}"), "{case}");
+                assert!(
+                    transmit(Framing::Chunked(Vec::new()), socket_bytes, held_bytes).await == chunked,
+                    "{case}"
+                );
+            }
+        }
     }
 }

@@ -47,6 +47,8 @@ pub(crate) struct Handoff<S> {
 enum ConnectionEvent {
     Request(RequestHead),
     Unsupported,
+    /// The edge wants to close the connection, and no request has begun.
+    Idle,
     Closed,
 }
 
@@ -58,18 +60,20 @@ impl Http1Session {
             let mut read_count = 0;
             match poll_fn(|cx| self.poll_next(&conn, cx, &mut read_count)).await {
                 ConnectionEvent::Closed => return None,
+                ConnectionEvent::Idle => break,
                 ConnectionEvent::Unsupported if conn.with_buffer(target::escape) => continue,
                 ConnectionEvent::Unsupported => return Some(Handoff { conn, is_first_request }),
                 ConnectionEvent::Request(request_head) => {
                     if !self.serve_request(&conn, request_head).await? {
-                        // Shut down cleanly, even if the client has sent more data in the meantime.
-                        let _ = poll_fn(|cx| conn.poll_shutdown(cx)).await;
-                        return None;
+                        break;
                     }
                 }
             }
             is_first_request = false;
         }
+        // Shut down cleanly, even if the client has sent more data in the meantime.
+        let _ = poll_fn(|cx| conn.poll_shutdown(cx)).await;
+        None
     }
 
     fn poll_next<S: Stream>(
@@ -98,7 +102,7 @@ impl Http1Session {
                 Poll::Ready(Ok(true)) => *read_count += 1,
                 Poll::Ready(Ok(false) | Err(_)) => return Poll::Ready(ConnectionEvent::Closed),
                 Poll::Pending if self.close_when_idle.get() && !conn.has_buffered_data() => {
-                    return Poll::Ready(ConnectionEvent::Closed);
+                    return Poll::Ready(ConnectionEvent::Idle);
                 }
                 Poll::Pending => return Poll::Pending,
             }
@@ -135,11 +139,12 @@ impl Http1Session {
         drop(future);
 
         let (parts, mut body) = response.into_parts();
+        let is_client_done = is_last && conn.body_state() == BodyState::Complete;
         let is_last = is_last || encode::has_connection_close(&parts.headers);
         let writer = MessageWriter::new(|out| {
             encode::write_response_head(out, &info, &parts, &body.size_hint(), is_last)
         });
-        let mut writer = writer.with_close(is_last && conn.body_state() == BodyState::Complete);
+        let mut writer = writer.with_close(is_client_done);
         drop(parts);
         let result = poll_fn(|cx| match writer.poll(&mut body, &**conn, cx) {
             Poll::Ready(result) => Poll::Ready(Some(result)),

@@ -11,6 +11,8 @@ mod broken_link;
 #[cfg(test)]
 mod browsers;
 #[cfg(test)]
+mod closing;
+#[cfg(test)]
 mod completion;
 #[cfg(test)]
 mod corpus;

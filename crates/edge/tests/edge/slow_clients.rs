@@ -108,10 +108,7 @@ async fn body_timeout_ignores_idle_streams_and_blocked_uploads() {
 
 /// Connects a client that has a small receive buffer, sends a GET and returns the client.
 async fn small_buffer_client(edge: &Edge) -> Client {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_recv_buffer_size(16 * 1024).unwrap();
-    let stream = socket.connect(edge.http).await.unwrap();
-    let mut client = Client::from_stream(stream);
+    let mut client = Client::connect_with_buffer(edge.http, 16 * 1024).await;
     client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
     client
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use temps_core::routing::table::Protocol;
-use tokio::net::TcpSocket;
 use tokio::sync::Notify;
 
 use crate::streams::start_edge_pair;
@@ -85,9 +84,7 @@ async fn delivers_partial_response_through_any_node() {
 async fn slow_reader_gets_all_bytes_of_truncated_response() {
     let app = truncating_app().await;
     for (name, edge) in ["the local node", "another node"].iter().zip(start_edge_pair(&app).await) {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.set_recv_buffer_size(64 * 1024).unwrap();
-        let mut client = Client::from_stream(socket.connect(edge.http).await.unwrap());
+        let mut client = Client::connect_with_buffer(edge.http, 64 * 1024).await;
         client.send(format!("GET / HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         assert_eq!(client.read_head().await.unwrap().status, 200);
         let mut bytes_received = 0;

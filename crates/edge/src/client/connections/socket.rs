@@ -21,6 +21,7 @@ use tokio::net::TcpStream;
 use super::Connection;
 use super::connection_limit::ConnectionPermit;
 use super::half_close::HalfClose;
+use super::linger::{self, Linger};
 use crate::http1::buffered::Stream;
 
 /// A stream that runs over a TCP socket.
@@ -55,16 +56,21 @@ impl<S: AsTcpStream> AsTcpStream for Socket<S> {
     }
 }
 
-/// Tracks whether a connection's writes are blocked.
+/// Tracks whether a connection's writes are blocked, and whether its shutdown waits for them to arrive.
 #[derive(Debug, Default)]
 pub(crate) struct FlushState {
     is_blocked: AtomicBool,
+    skips_linger: AtomicBool,
     wakers: Mutex<Vec<Waker>>,
 }
 
 impl FlushState {
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_blocked.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn skip_linger(&self) {
+        self.skips_linger.store(true, Ordering::Relaxed);
     }
 
     /// Waits until all written data has been flushed.
@@ -99,6 +105,7 @@ pub(crate) struct Socket<S> {
     /// How long writes may stay blocked. `None` uses the kernel's default.
     write_timeout: Option<Duration>,
     half_close: Option<HalfClose>,
+    linger: Option<Linger>,
     /// The socket owns the permit so that upgraded connections also count against the connection limit.
     _permit: Option<ConnectionPermit>,
 }
@@ -111,6 +118,7 @@ impl<S> Socket<S> {
             connection,
             write_timeout: None,
             half_close: None,
+            linger: None,
             _permit: None,
         }
     }
@@ -121,14 +129,7 @@ impl<S> Socket<S> {
         write_timeout: Duration,
         permit: Option<ConnectionPermit>,
     ) -> Self {
-        Self {
-            io: stream,
-            prefix: Bytes::new(),
-            connection,
-            write_timeout: Some(write_timeout),
-            half_close: None,
-            _permit: permit,
-        }
+        Self { write_timeout: Some(write_timeout), _permit: permit, ..Self::for_edge(stream, connection) }
     }
 }
 
@@ -165,6 +166,8 @@ impl<S: AsTcpStream> Socket<S> {
 impl<S: AsyncRead + AsyncWrite + AsTcpStream + Unpin> Stream for Socket<S> {
     fn try_write_last(&self, bytes: &[u8]) -> io::Result<usize> {
         self.connection.on_write();
+        // A client that has asked for the close sends nothing more that could cause a reset.
+        self.connection.flush_state.skip_linger();
         if !self.io.is_plaintext() || self.half_close.is_some() {
             return Err(io::ErrorKind::Unsupported.into());
         }
@@ -238,7 +241,22 @@ impl<S: AsyncWrite + AsTcpStream + Unpin> AsyncWrite for Socket<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        let lingers = !self.connection.flush_state.skips_linger.load(Ordering::Relaxed);
+        if self.linger.is_none() {
+            if lingers {
+                ready!(self.as_mut().poll_flush(cx))?;
+                self.write_timeout.get_or_insert(linger::PEER_SEND_TIMEOUT);
+                let result = linger::poll_sent(self.io.tcp(), cx);
+                self.track_write(&result, true);
+                ready!(result)?;
+            }
+            ready!(Pin::new(&mut self.io).poll_shutdown(cx))?;
+        }
+        if lingers {
+            let Self { io, linger, .. } = &mut *self;
+            ready!(linger.get_or_insert_with(Linger::start).poll(io.tcp(), cx));
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -256,5 +274,25 @@ impl<S: AsyncWrite + AsTcpStream + Unpin> AsyncWrite for Socket<S> {
         let result = Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         self.track_write(&result, false);
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering;
+
+    use super::super::{CLOSE_NOW, Connection, Origin, TickClock};
+
+    #[test]
+    fn head_timeout_of_a_pipelined_request_waits_for_the_previous_response() {
+        let connection = Connection::new(Origin::Client, TickClock::default());
+        let signal_after_the_timeout = |is_blocked| {
+            connection.flush_state.set_blocked(is_blocked);
+            connection.close_if_timed_out(40, 40, 400, None);
+            connection.close_signal.load(Ordering::Relaxed)
+        };
+        connection.on_read();
+        assert_eq!(signal_after_the_timeout(true), 0);
+        assert_eq!(signal_after_the_timeout(false), CLOSE_NOW);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each chunk is flushed as it arrives, so server-sent events and streamed responses are not delayed.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -179,9 +179,7 @@ impl GzipBody {
             };
             match frame.into_data() {
                 Ok(data) => {
-                    encoder.write_all(&data)?;
-                    encoder.flush()?;
-                    let compressed_bytes = std::mem::take(encoder.get_mut());
+                    let compressed_bytes = compress_chunk(encoder, &data)?;
                     if !compressed_bytes.is_empty() {
                         return Poll::Ready(Some(Ok(Frame::data(compressed_bytes.into()))));
                     }
@@ -193,6 +191,15 @@ impl GzipBody {
             }
         }
     }
+}
+
+/// Returns the bytes from which a client can decode all of `data`.
+fn compress_chunk(encoder: &mut GzEncoder<Vec<u8>>, data: &[u8]) -> io::Result<Vec<u8>> {
+    encoder.write_all(data)?;
+    // If the encoder's output buffer is full, the first flush only empties that buffer.
+    encoder.flush()?;
+    encoder.flush()?;
+    Ok(std::mem::take(encoder.get_mut()))
 }
 
 impl Body for OutgoingBody {
@@ -226,9 +233,28 @@ impl Body for OutgoingBody {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
+    use flate2::Compression;
+    use flate2::write::{GzDecoder, GzEncoder};
     use http::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
 
-    use super::accepts_gzip;
+    use super::{accepts_gzip, compress_chunk};
+
+    #[test]
+    fn each_chunk_can_be_decoded_before_the_next() {
+        // Data that hardly compresses fills the encoder's output buffer.
+        let hashes =
+            (0_u32..8_000).map(|n| aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &n.to_be_bytes()));
+        let data: Vec<u8> = hashes.flat_map(|hash| hash.as_ref().to_vec()).collect();
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        let mut decoder = GzDecoder::new(Vec::new());
+        for length in (1..data.len()).step_by(3_001) {
+            decoder.write_all(&compress_chunk(&mut encoder, &data[..length]).unwrap()).unwrap();
+            decoder.flush().unwrap();
+            assert!(std::mem::take(decoder.get_mut()) == data[..length], "a chunk of {length} bytes");
+        }
+    }
 
     #[test]
     fn parses_accept_encoding() {

@@ -58,6 +58,8 @@ pub(crate) fn deliver_response(
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
         response.headers_mut().insert(UPGRADE, protocol);
         let upstream_upgrade = hyper::upgrade::on(&mut response);
+        // The other direction of a tunnel stays in use after a shutdown.
+        active_request.connection.flush_state.skip_linger();
         tunnel::open(
             worker,
             client_upgrade,

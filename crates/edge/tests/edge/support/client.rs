@@ -58,6 +58,13 @@ impl Client {
         Self { stream, buffer: Vec::new() }
     }
 
+    /// Connects with a small receive buffer, so that what the client has not read stays with the edge.
+    pub(crate) async fn connect_with_buffer(address: SocketAddr, bytes: u32) -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(bytes).unwrap();
+        Self::from_stream(socket.connect(address).await.unwrap())
+    }
+
     pub(crate) async fn send(&mut self, bytes: impl AsRef<[u8]>) {
         self.stream.write_all(bytes.as_ref()).await.expect("the edge should read the request");
     }

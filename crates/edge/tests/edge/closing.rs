@@ -1,0 +1,79 @@
+//! Tests that a slow client gets the end of its download, although the edge has long handed it to the kernel.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Request;
+use temps_edge::Limits;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::slow_clients::start_edge_pair;
+use crate::support::{App, Client, Edge, HOST, http2, patient_limits, wait_until, with_timeout};
+
+/// Much more than the client's socket holds, and less than the edge's.
+const FILE_BYTES: usize = 300_000;
+const CLIENT_BUFFER_BYTES: u32 = 8 * 1024;
+/// The pause after each read of a slow client.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Starts an edge whose application sends as many bytes as the path says.
+async fn start_edge(limits: Limits) -> (Edge, App) {
+    let app = App::with_script("file", |mut conn| async move {
+        while let Some(head) = conn.read_head().await {
+            conn.read_body(&head).await;
+            conn.respond("200 OK", &"x".repeat(head.path[1..].parse().unwrap())).await;
+        }
+    })
+    .await;
+    let [edge, _] = start_edge_pair(limits, &app).await;
+    (edge, app)
+}
+
+/// Such a client sends window updates until the end.
+#[tokio::test(flavor = "multi_thread")]
+async fn http2_download_ends_whole_while_the_edge_stops() {
+    let (mut edge, _app) = start_edge(patient_limits()).await;
+    let stream = Client::connect_with_buffer(edge.http, CLIENT_BUFFER_BYTES).await.stream;
+    // The relay is the slow line. h2 itself reads as fast as it can.
+    let (near, far) = tokio::io::duplex(4_096);
+    let ((mut from_edge, mut to_edge), (mut from_client, mut to_client)) =
+        (stream.into_split(), tokio::io::split(far));
+    tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_edge).await });
+    tokio::spawn(async move {
+        let mut buffer = [0; 4_096];
+        while let Ok(n @ 1..) = from_edge.read(&mut buffer).await {
+            to_client.write_all(&buffer[..n]).await?;
+            tokio::time::sleep(PAUSE).await;
+        }
+        to_client.shutdown().await
+    });
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(200_000).initial_connection_window_size(200_000);
+    let (mut sender, connection) = builder.handshake::<_, Bytes>(near).await.unwrap();
+    tokio::spawn(connection);
+    let request = Request::get(format!("http://{HOST}/{}", 4 * FILE_BYTES)).body(()).unwrap();
+    let mut response = sender.send_request(request, true).unwrap().0.await.unwrap();
+    let (text, ()) = tokio::join!(http2::read_body_text(response.body_mut()), edge.stop());
+    assert_eq!(text.len(), 4 * FILE_BYTES);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipelined_request_does_not_reset_a_download_when_the_edge_closes() {
+    // The fast path leaves a chunked request to hyper.
+    for body in ["\r\n", "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n"] {
+        let (edge, _app) =
+            start_edge(Limits { idle_timeout: Duration::from_millis(250), ..patient_limits() }).await;
+        let mut client = Client::connect_with_buffer(edge.http, CLIENT_BUFFER_BYTES).await;
+        client.send(format!("POST /{FILE_BYTES} HTTP/1.1\r\nHost: {HOST}\r\n{body}")).await;
+        assert_eq!(client.read_head().await.unwrap().status, 200);
+        wait_until("the response has left the instance", || edge.release_counts(1).requests == 1).await;
+        // These connections become idle later, so the edge has decided to close the first one when they have ended.
+        for _ in 0..2 {
+            let mut later = Client::connect(edge.http).await;
+            assert_eq!(later.get(HOST, "/1").await.text(), "x");
+            assert!(later.read_to_end().await.is_empty());
+        }
+        client.send(format!("GET /1 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
+        assert!(with_timeout("the download", client.read_bytes(FILE_BYTES)).await.is_some(), "{body:?}");
+    }
+}
