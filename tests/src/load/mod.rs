@@ -163,6 +163,9 @@ impl Load {
             records: Arc::clone(&records),
         });
         let thread = std::thread::spawn(move || {
+            // Visitors have their own processors. Here, two busy clusters can starve this thread until its requests time
+            // out. On Linux, the priority applies only to this thread, and only root can raise it.
+            let _ = rustix::process::setpriority_process(None, -10);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(generate_load(state, mix.rates));
             Ok(())
