@@ -41,7 +41,7 @@ pub(super) fn plan_takeover(
                 return false;
             };
             if !receipt::collect(state, deployment, now, plan) {
-                return true;
+                return false;
             }
             plan.actions.extend(watch::end(state, deployment, &watch, now));
         }
