@@ -3,11 +3,12 @@
 
 use std::cmp::Reverse;
 
+use super::judge::instances::has_just_crashed;
 use super::placement::candidate_nodes;
 use crate::command::Action;
 use crate::model::{
-    Cause, ClusterState, Conclusion, Deployment, DeploymentKind, Environment, Exit, Instance, MILLION,
-    Millis, Phase, Release, ReleaseId, Schema, TargetChange, Verdict,
+    Cause, ClusterState, Conclusion, Deployment, DeploymentKind, Environment, Instance, MILLION, Phase,
+    Release, ReleaseId, Schema, TargetChange, Verdict,
 };
 use crate::rollout::analysis::Analysis;
 use crate::rollout::{kept, schema, smoke_test};
@@ -18,9 +19,6 @@ use crate::routing::{moved_domains, shared_hosts};
 pub(super) const MINOR: u64 = MILLION / 4;
 /// The severity of a crash loop of the HTTP process.
 const MAJOR: u64 = MILLION / 2;
-/// How long a crash counts as part of a crash loop. This is longer than the maximum restart backoff, so the
-/// last crash still counts while its restart is pending.
-const RECENT: Millis = 120_000;
 
 /// Returns the actions that follow when a deployment's release has failed or was cancelled.
 pub(super) fn leave_deployment(
@@ -243,10 +241,8 @@ pub(super) fn verdict_for(state: &ClusterState, release: &Release, cause: &Cause
         Cause::HomePage { .. } => failing(MILLION),
         Cause::WorkerErrors { .. } => failing(MINOR),
         Cause::CrashLoop { .. } => {
-            let is_recent =
-                |i: &Instance| i.stopped_at.is_none_or(|at| state.clock < at.saturating_add(RECENT));
-            let has_crashed = |i: &Instance| is_recent(i) && i.exit.as_ref().is_some_and(Exit::is_crash);
-            failing(if essential_instances(state, release).any(has_crashed) { MAJOR } else { MINOR })
+            let is_essential = essential_instances(state, release).any(|i| has_just_crashed(state, i));
+            failing(if is_essential { MAJOR } else { MINOR })
         }
         Cause::Exited { .. } | Cause::Unhealthy { .. } | Cause::Deadline { .. } => {
             match routed_instances(state, release).map(Instance::is_serving).max() {

@@ -10,6 +10,9 @@ use crate::rollout::strategy::limits;
 
 /// A crash loop is over once no instance has failed for this long after the last restart.
 const CRASH_FREE_TIME: Millis = 60_000;
+/// How long a crash counts as part of a crash loop. This is longer than the maximum restart backoff, so the
+/// last crash still counts while its restart is pending.
+const RECENT: Millis = 120_000;
 
 /// Returns a cause if the new instances exit or fail their health checks.
 pub(in crate::plan) fn instance_failure(
@@ -44,7 +47,10 @@ pub(super) fn process_failure(
         state.instances_of(environment.id, process).filter(|i| i.release == release.id).collect();
     let failures = environment.failures_of(release.id, process);
     let has_crash_loop = |f: &&ProcessFailures| {
-        f.crashes >= release.spec.rollback.crash_limit && now < f.retry_at.saturating_add(CRASH_FREE_TIME)
+        f.crashes >= release.spec.rollback.crash_limit
+            && now < f.retry_at.saturating_add(CRASH_FREE_TIME)
+            // Failed health checks continue the backoff too, but they are another failure.
+            && instances.iter().any(|i| has_just_crashed(state, i))
     };
     if let Some(failures) = failures.filter(has_crash_loop) {
         return Some(crash_loop(failures.crashes, instances.iter().copied()));
@@ -143,6 +149,11 @@ fn is_shared_failure(state: &ClusterState, deployment: &Deployment, instance: &I
         .instances_of(deployment.environment, &instance.process)
         .filter(|i| Some(i.release) == deployment.from && i.release != deployment.to && i.is_active());
     instance.was_ready && old_instances.any(|i| i.observed == ObservedState::Unready)
+}
+
+pub(in crate::plan) fn has_just_crashed(state: &ClusterState, instance: &Instance) -> bool {
+    crash_exit(instance).is_some()
+        && instance.stopped_at.is_none_or(|at| state.clock < at.saturating_add(RECENT))
 }
 
 /// Returns the instance's exit status if the instance crashed.

@@ -29,7 +29,7 @@ fn working_release_serves_after_a_bad_day_with_more_seeds() {
 
 #[test]
 fn days_that_once_ended_badly_end_well() {
-    check_days([288, 666, 1_190, 5_735, 6_256, 8_160]);
+    check_days([288, 666, 1_190, 5_735, 6_256, 8_160, 8_302]);
 }
 
 fn check_days(seeds: impl IntoIterator<Item = u64>) {
