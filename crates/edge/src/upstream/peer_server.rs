@@ -98,6 +98,8 @@ pub(crate) async fn serve(worker: Rc<Worker>, stream: TcpStream) {
         let serve_future = pin!(worker.peer_http2_builder().serve_connection(io, service));
         drive(serve_future, &connection, |conn| conn.graceful_shutdown()).await
     } else {
+        // Edges use HTTP/1 only for tunnels, whose other direction stays in use after a shutdown.
+        connection.flush_state.skip_linger();
         let serve_future = pin!(
             http1_builder()
                 .max_headers(MAX_REQUEST_HEADERS)

@@ -1,14 +1,20 @@
-//! Tests that a slow client gets the end of its download, although the edge has long handed it to the kernel.
+//! Tests that closing a connection loses nothing, such as the end of a slow download that the kernel still holds.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::Request;
-use temps_edge::Limits;
+use temps_core::model::{EnvironmentId, NodeId};
+use temps_core::routing::links::{EDGE_SOCKET_NAME, marker_file};
+use temps_core::routing::table::{InternalHostname, Service};
+use temps_edge::{EdgeConfig, Limits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::slow_clients::start_edge_pair;
-use crate::support::{App, Client, Edge, HOST, http2, patient_limits, wait_until, with_timeout};
+use crate::support::{
+    App, Client, Edge, HOST, http2, patient_limits, table, target, wait_until, with_timeout,
+};
 
 /// Much more than the client's socket holds, and less than the edge's.
 const FILE_BYTES: usize = 300_000;
@@ -76,4 +82,46 @@ async fn pipelined_request_does_not_reset_a_download_when_the_edge_closes() {
         client.send(format!("GET /1 HTTP/1.1\r\nHost: {HOST}\r\n\r\n")).await;
         assert!(with_timeout("the download", client.read_bytes(FILE_BYTES)).await.is_some(), "{body:?}");
     }
+}
+
+/// The wait before a close discards input, so it must not apply to a connection that is only half closed.
+#[tokio::test(flavor = "multi_thread")]
+async fn internal_connection_to_another_node_loses_nothing_after_a_half_close() {
+    const UPLOAD_BYTES: usize = 20_000_000;
+    const NAME_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 77);
+    let (counts_tx, mut counts) = tokio::sync::mpsc::unbounded_channel();
+    let app = App::with_script("sink", move |mut conn| {
+        let counts_tx = counts_tx.clone();
+        async move {
+            conn.stream.shutdown().await.unwrap();
+            counts_tx.send(tokio::io::copy(&mut conn.stream, &mut tokio::io::sink()).await.ok()).unwrap();
+        }
+    })
+    .await;
+    let [app_edge, ingress] = start_edge_pair(patient_limits(), &app).await;
+    let (environment, port) = (EnvironmentId(1), app.address.port());
+    let service = Service { environment, process: "sink".to_owned(), ..Service::default() };
+    let mut routes = table(vec![], vec![], &[&ingress]);
+    routes.services.extend([Service { local_targets: vec![target(1, 1, &app)], ..service.clone() }]);
+    app_edge.apply_table(2, routes).await;
+    let mut routes = table(vec![], vec![], &[&app_edge]);
+    routes.services.extend([Service { nodes: [NodeId(1)].into(), ..service }]);
+    routes.names.extend([InternalHostname {
+        environment,
+        name: "sink".to_owned(),
+        ports: [port].into(),
+        target: environment,
+        process: Some("sink".to_owned()),
+        ..InternalHostname::default()
+    }]);
+    ingress.apply_table(2, routes).await;
+    let directory = EdgeConfig::names_dir(ingress.directory.path());
+    let socket = directory.join(EDGE_SOCKET_NAME);
+    std::thread::spawn(move || temps_edge::run_name_container(&socket, 1, "sink", NAME_ADDRESS));
+    wait_until("the name is ready", || directory.join(marker_file(environment, "sink")).exists()).await;
+
+    let mut client = Client::connect((NAME_ADDRESS, port).into()).await;
+    with_timeout("the upload", client.send(vec![b'x'; UPLOAD_BYTES])).await;
+    client.stream.shutdown().await.unwrap();
+    assert_eq!(with_timeout("the count", counts.recv()).await, Some(Some(UPLOAD_BYTES as u64)));
 }

@@ -250,7 +250,9 @@ impl<S: AsyncWrite + AsTcpStream + Unpin> AsyncWrite for Socket<S> {
                 self.track_write(&result, true);
                 ready!(result)?;
             }
-            ready!(Pin::new(&mut self.io).poll_shutdown(cx))?;
+            let result = Pin::new(&mut self.io).poll_shutdown(cx);
+            self.track_write(&result, true);
+            ready!(result)?;
         }
         if lingers {
             let Self { io, linger, .. } = &mut *self;
