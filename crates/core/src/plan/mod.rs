@@ -78,6 +78,11 @@ impl Plan {
         self.actions.get(self.environment_start..).unwrap_or_default()
     }
 
+    fn truncate_actions(&mut self, count: usize) {
+        self.actions.truncate(count);
+        self.loads = placement::NodeLoads::default();
+    }
+
     /// Runs `work` on this plan. If panics are isolated and `work` panics, its actions and waits are discarded and a
     /// failure is recorded.
     fn add_part(&mut self, subject: impl FnOnce() -> String, work: impl FnOnce(&mut Self)) {
@@ -86,9 +91,8 @@ impl Plan {
         }
         let (action_count, wait_count) = (self.actions.len(), self.waits.len());
         if let Err(message) = panics::catch(|| work(self)) {
-            self.actions.truncate(action_count);
+            self.truncate_actions(action_count);
             self.waits.truncate(wait_count);
-            self.loads = placement::NodeLoads::default();
             self.failures.push((subject(), message));
         }
     }

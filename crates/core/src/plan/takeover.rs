@@ -41,7 +41,11 @@ pub(super) fn plan_takeover(
                 return false;
             };
             if !receipt::collect(state, deployment, now, plan) {
-                return false;
+                // Start nothing that the next deployment would replace, but go on reporting the processes' waits.
+                let action_count = plan.actions.len();
+                super::advance_deployment(state, environment, deployment, now, plan);
+                plan.truncate_actions(action_count);
+                return true;
             }
             plan.actions.extend(watch::end(state, deployment, &watch, now));
         }
