@@ -94,7 +94,13 @@ async fn internal_connection_to_another_node_loses_nothing_after_a_half_close() 
         let counts_tx = counts_tx.clone();
         async move {
             conn.stream.shutdown().await.unwrap();
-            counts_tx.send(tokio::io::copy(&mut conn.stream, &mut tokio::io::sink()).await.ok()).unwrap();
+            // Read slowly, so that the rest of the upload waits in the socket between the edges.
+            let (mut buffer, mut count) = (vec![0; 100_000], 0);
+            while let Ok(n @ 1..) = conn.stream.read(&mut buffer).await {
+                count += n;
+                tokio::time::sleep(PAUSE).await;
+            }
+            counts_tx.send(count).unwrap();
         }
     })
     .await;
@@ -123,5 +129,5 @@ async fn internal_connection_to_another_node_loses_nothing_after_a_half_close() 
     let mut client = Client::connect((NAME_ADDRESS, port).into()).await;
     with_timeout("the upload", client.send(vec![b'x'; UPLOAD_BYTES])).await;
     client.stream.shutdown().await.unwrap();
-    assert_eq!(with_timeout("the count", counts.recv()).await, Some(Some(UPLOAD_BYTES as u64)));
+    assert_eq!(with_timeout("the count", counts.recv()).await, Some(UPLOAD_BYTES));
 }
