@@ -238,15 +238,15 @@ mod tests {
     use flate2::Compression;
     use flate2::write::{GzDecoder, GzEncoder};
     use http::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
 
     use super::{accepts_gzip, compress_chunk};
 
     #[test]
     fn each_chunk_can_be_decoded_before_the_next() {
         // Data that hardly compresses fills the encoder's output buffer.
-        let hashes =
-            (0_u32..8_000).map(|n| aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &n.to_be_bytes()));
-        let data: Vec<u8> = hashes.flat_map(|hash| hash.as_ref().to_vec()).collect();
+        let data: Vec<u8> = StdRng::seed_from_u64(1).random_iter().take(256_000).collect();
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         let mut decoder = GzDecoder::new(Vec::new());
         for length in (1..data.len()).step_by(3_001) {
